@@ -23,7 +23,7 @@ const DEV_STARTS_EMPTY: &str = "SLIM_DEV_STARTS_EMPTY";
 /// | `SLIMCLUSTER_BACKUP_KEEP` | [`Backups::keep`], such as `7`, or [`Backups::keep_by_age`], such as `24h,7d,4w` |
 /// | `SLIMCLUSTER_BACKUP_LOG` | [`Backups::ship_log`], such as `7d` |
 /// | `SLIMCLUSTER_BACKUP_RESTORE_AFTER` | [`Backups::restore_after`], such as `60s` |
-/// | `SLIMCLUSTER_BACKUP_START_EMPTY` | `true`: [`Backups::start_empty`]. `false`: empty nodes wait for the target |
+/// | `SLIMCLUSTER_BACKUP_START_EMPTY` | `true`: [`Backups::start_empty`] |
 ///
 /// # Errors
 /// A variable is wrong, or like [`Backups::start`].
@@ -38,9 +38,9 @@ impl Backups {
     /// Starts a node [with](ClusterBuilder::with) these backups. It takes part in them until it stops.
     ///
     /// With [`Backups::restore_after`] and an empty directory, the call waits until the node has joined its cluster or
-    /// has restored it. Without that setting, an empty node bootstraps no cluster beside its own backups, and the call
-    /// waits at most 13 s for the target. With `SLIMCLUSTER_BACKUP_START_EMPTY=false`, it waits until the target
-    /// answers or the node has joined a cluster. Meanwhile, it answers health checks at `SLIMCLUSTER_HTTP`.
+    /// has restored it. Without that setting, an empty node bootstraps no cluster beside its own backups, so the call
+    /// waits until the target answers or the node has joined a cluster. Meanwhile, it answers health checks at
+    /// `SLIMCLUSTER_HTTP`.
     ///
     /// # Errors
     /// A setting is wrong, or the node cannot start. Nothing runs. A target that does not work is no error, but the
@@ -85,7 +85,7 @@ impl Extension for Backups {
                 None if backups.starts_empty == Some(true) => {
                     log!(
                         WARN,
-                        "nodes that lose all disks will bootstrap an empty cluster: set {START_EMPTY} to false after \
+                        "nodes that lose all disks will bootstrap an empty cluster: remove {START_EMPTY} after \
                          this start"
                     );
                     Ok(node.start().await?)

@@ -57,8 +57,7 @@ pub const RESTORE_AFTER: Variable<Duration> = Variable::new(
 /// `SLIMCLUSTER_BACKUP_START_EMPTY`.
 pub const START_EMPTY: Variable<bool> = Variable::new(
     "SLIMCLUSTER_BACKUP_START_EMPTY",
-    "With `true`, empty nodes bootstrap a cluster although the target has its backups. With `false`, they wait \
-     until the target answers.",
+    "With `true`, empty nodes bootstrap a cluster although the target has its backups, or cannot be read.",
     settings::flag,
 );
 

@@ -19,7 +19,8 @@ const QUEUE_BYTES_MAX: &str = "SLIMCLUSTER_QUEUE_BYTES_MAX";
 pub struct AgentOptions {
     #[arg(help = variables::REQUIRE_TOKEN.help())]
     #[arg(long, env = unless_empty(variables::REQUIRE_TOKEN.name), value_parser = variables::REQUIRE_TOKEN.parse)]
-    pub require_token: bool,
+    #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    require_token: Option<bool>,
     #[arg(help = variables::BUILD.help())]
     #[arg(long, value_name = "NAME", env = unless_empty(variables::BUILD.name), value_parser = variables::BUILD.parse)]
     build: Option<String>,
@@ -78,6 +79,12 @@ impl Extension for AgentVariables {
 }
 
 impl AgentOptions {
+    /// An agent without a cluster key has no API token, so it serves the clients on its host without one.
+    pub fn requires_token(&self) -> bool {
+        let has_key = [variables::KEY.name, variables::KEY_FILE.name].into_iter().any(|it| unless_empty(it).is_some());
+        self.require_token.unwrap_or(has_key)
+    }
+
     pub fn backups(&self) -> Result<Option<Backups>, StartError> {
         let options = [
             (backup::TARGET.name, &self.backup),
@@ -101,15 +108,14 @@ impl AgentOptions {
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.zone.iter().cloned().fold(builder, ClusterBuilder::zone);
         let builder = self.memory_limit.into_iter().fold(builder, ClusterBuilder::memory_limit);
-        // Do not pass `false` on: the node warns about proxies unless the variable itself says `false`.
-        Ok(if self.require_token { builder.require_token(true) } else { builder })
+        Ok(builder.require_token(self.requires_token()))
     }
 }
 
 #[tokio::main]
 pub async fn serve(options: Options, own: AgentOptions, etcd: EtcdOptions) -> slimcluster::Result<()> {
     // Bind first, because a node that has joined would have to leave again.
-    let etcd = etcd.bind(own.require_token).map_err(explain_etcd_error)?;
+    let etcd = etcd.bind(own.requires_token()).map_err(explain_etcd_error)?;
     let cluster = own.builder(&options)?.start().await.map_err(with_variable_name)?;
     if cluster.is_stopped() {
         // The start waited for an automatic restore from a backup, and a signal has ended that wait.

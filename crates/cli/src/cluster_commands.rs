@@ -125,7 +125,7 @@ fn status(RequestOptions { node, json }: &RequestOptions) -> Result<ExitCode, Fa
     let answer = node.send("GET", "/cluster", b"")?;
     let own: ClusterView = node.read(&answer, "/cluster")?;
     // With `--json`, only the asked node's response is printed, so the other nodes are not asked.
-    let mut all = if *json { vec![own] } else { own.fetch_others() };
+    let mut all = if *json { vec![own] } else { own.fetch_others(node) };
     // If a node did not answer, it may have failed just now. Fetch the status again, because the leader has noticed
     // that while this command waited.
     if !json
@@ -149,7 +149,7 @@ fn show_views(
 ) -> Result<Vec<u8>, Failure> {
     let answer = node.send("GET", "/cluster", b"")?;
     let own: ClusterView = node.read(&answer, "/cluster")?;
-    Ok(if *json { answer.body } else { show(&own.fetch_others()).into_bytes() })
+    Ok(if *json { answer.body } else { show(&own.fetch_others(node)).into_bytes() })
 }
 
 pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
@@ -170,7 +170,7 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
         ClusterCommand::Top(RequestOptions { node, .. }) => top::run(&node).map(|()| Vec::new()),
         ClusterCommand::Members(request) => show_views(&request, &|all| all[0].members(all)),
         ClusterCommand::Tasks(RequestOptions { node, json: true }) => {
-            Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.fetch_others())))
+            Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.fetch_others(&node))))
         }
         ClusterCommand::Tasks(request) => show_views(&request, &view::tasks),
         ClusterCommand::Run { name, request } => run_schedule(&request, &name),
@@ -220,9 +220,9 @@ fn run_schedule(RequestOptions { node, json }: &RequestOptions, name: &str) -> R
     if *json {
         return Ok(text::line(&body));
     }
-    // The program may serve only the routes under `/admin`, and a forwarded port does not reach the leader.
+    // The program may serve only the routes under `/admin`, and the leader may be silent.
     let ((sender, views), node) = (channel(), node.clone());
-    spawn(move || ClusterView::fetch(&node).map(|view| drop(sender.send(view.fetch_leader()))));
+    spawn(move || ClusterView::fetch(&node).map(|view| drop(sender.send(view.fetch_leader(&node)))));
     let all = views.recv_timeout(OUTLOOK_TIMEOUT).unwrap_or_default();
     Ok(format!("{}\n", view::outlook_of_run(&all, name)).into_bytes())
 }

@@ -53,14 +53,10 @@ pub struct EtcdOptions {
 }
 
 impl EtcdOptions {
-    /// Opens the etcd port, if one is configured. `requires_token` is `--require-token`: such a node must not offer
-    /// etcd without authentication.
+    /// Opens the etcd port, if one is configured. A node that `requires_token` must not offer etcd without
+    /// authentication.
     pub fn bind(self, requires_token: bool) -> Result<Option<Server>, StartError> {
         let Some(address) = self.etcd else { return Ok(None) };
-        if requires_token && self.etcd_user.is_none() && self.etcd_client_ca.is_none() {
-            let problem = "--require-token does not guard the port for etcd; give --etcd-user or --etcd-client-ca";
-            return Err(StartError::Address { address, problem: problem.to_owned() });
-        }
         let mut builder = Server::builder(address);
         // Each `fold` calls the builder's method only if the option was given.
         builder = self.etcd_advertise.into_iter().fold(builder, ServerBuilder::advertise);
@@ -74,7 +70,11 @@ impl EtcdOptions {
             let (name, password) = credentials(user).map_err(missing)?;
             builder = builder.user(name, password);
         }
-        builder.bind().map(Some)
+        let server = builder.bind()?;
+        if requires_token {
+            server.check_authentication()?;
+        }
+        Ok(Some(server))
     }
 }
 

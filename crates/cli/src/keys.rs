@@ -49,9 +49,10 @@ pub enum KeyCommand {
         /// The key prefix. The empty prefix selects all keys.
         #[arg(default_value = "")]
         prefix: String,
-        /// Prints the changes after this revision, instead of starting with the current keys.
-        #[arg(long, value_name = "REVISION")]
-        from: Option<u64>,
+        /// Prints the changes after this revision, instead of starting with the current keys. An id such as
+        /// REVISION@UUID also names the cluster, so that the watch begins anew in another one.
+        #[arg(long, value_name = "REVISION", value_parser = slimcluster::settings::text)]
+        from: Option<String>,
     },
     /// Forgets the history of all keys, so that later backups lack the deleted, replaced and expired values. Upgrade
     /// all nodes first. Afterwards, you cannot downgrade to release 0.1.7 or earlier.
@@ -175,17 +176,17 @@ fn write(
 }
 
 /// Prints the changes as they come.
-fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<Vec<u8>, Failure> {
-    // The last revision that was received. Errors name it, so that the user can resume there.
-    let last = Cell::new(from);
-    let ended = |reason: String| match last.get() {
-        Some(revision) => Failure::from(format!("{reason}; continue with --from {revision}")),
+fn watch(node: &Node, prefix: &str, from: Option<String>, as_json: bool) -> Result<Vec<u8>, Failure> {
+    // The last id that was received. Errors name it, so that the user can resume there.
+    let last = Cell::new(from.clone());
+    let ended = |reason: String| match last.take() {
+        Some(id) => Failure::from(format!("{reason}; continue with --from {id}")),
         None => reason.into(),
     };
-    let from = from.map_or_else(String::new, |from| format!("&from={from}"));
+    let from = from.map_or_else(String::new, |from| format!("&from={}", encode(&from)));
     let path = format!("/v1/watch?prefix={}{from}", encode(prefix));
     let mut out = io::stdout();
-    for event in node.events(&path, SILENCE_MAX, |id| last.set(id.parse().ok()))? {
+    for event in node.events(&path, SILENCE_MAX, |id| last.set(Some(printable(id))))? {
         let (event, data) = event.map_err(|failure| ended(failure.reason))?;
         let text = match serde_json::from_str::<Entry>(&data) {
             // Insert the event's name as the first field of the node's JSON object.

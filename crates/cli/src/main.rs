@@ -41,6 +41,7 @@ use std::process::ExitCode;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use slimcluster::settings::{self, unless_empty, variables};
 use slimcluster_options::{Options, explained};
+use slimcluster_seal::Scope;
 
 use cluster_commands::{ClusterCommand, run_on_cluster};
 use node::Failure;
@@ -84,7 +85,7 @@ enum Command {
     /// Prints a new random cluster key, which encrypts and authenticates the traffic between nodes. Give it to every
     /// node as SLIMCLUSTER_KEY, and keep it secret.
     Key,
-    /// Prints the API token, which is derived from the cluster key. Pass it with --token, or in the HTTP header
+    /// Prints an API token, which is derived from the cluster key. Pass it with --token, or in the HTTP header
     /// `Authorization: Bearer TOKEN`.
     Token {
         /// The cluster key or, during a key rotation, the list of cluster keys.
@@ -93,6 +94,10 @@ enum Command {
         /// A file that contains the cluster key.
         #[arg(long, env = unless_empty(variables::KEY_FILE.name), conflicts_with = "key", value_parser = values::path())]
         key_file: Option<PathBuf>,
+        /// The rights of the token: `monitor` reads the status and the metrics, `read` also reads data, and `admin`
+        /// may do everything.
+        #[arg(long, default_value = "admin", value_parser = key::scope)]
+        scope: Scope,
     },
     /// Opens a SQL shell on a database of a running cluster. The shell is read-only unless you pass --write.
     Sql(sql::Options),
@@ -202,7 +207,7 @@ fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
             eprintln!("Logs and `slimcluster status` show this key under the name {name}.");
             text.into_bytes()
         }
-        Command::Token { key, key_file } => key::token(key, key_file)?.into_bytes(),
+        Command::Token { key, key_file, scope } => (key::token(key, key_file, scope)? + "\n").into_bytes(),
         Command::Log { command: LogCommand::Inspect { directory }, json } => return Ok(log::inspect(&directory, json)),
         Command::Log { command: LogCommand::Verify { directory }, json } => return Ok(log::verify(&directory, json)),
     };

@@ -11,15 +11,16 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use slimcluster::settings::unless_empty;
+use slimcluster_seal::Scope;
 use ureq::http::{Request, Response};
 use ureq::{Agent, AsSendBody, Body, Timeout};
 
 use crate::text::printable;
-use crate::values;
+use crate::{key, values};
 
 /// The most bytes of a download that are read at once.
 const PIECE_BYTES: usize = 128 << 10;
-/// The timeout of `GET /cluster`, which a node answers from memory.
+/// The timeout of the status, which a node answers from memory, or fetches from the other nodes within 3 s.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of other requests. It is longer than a node waits for a quorum (5 s by default) or for a drain (25 s),
 /// so that the node's own answer arrives.
@@ -39,7 +40,8 @@ pub struct Node {
     #[arg(long, env = unless_empty("SLIMCLUSTER_URL"), default_value = "http://127.0.0.1:8081", global = true)]
     #[arg(value_parser = values::url)]
     url: String,
-    /// The cluster's API token, as printed by `slimcluster token`.
+    /// The cluster's API token, as printed by `slimcluster token`. By default, it is derived from SLIMCLUSTER_KEY or
+    /// SLIMCLUSTER_KEY_FILE.
     #[arg(long, env = unless_empty("SLIMCLUSTER_TOKEN"), hide_env_values = true, global = true)]
     #[arg(value_parser = values::token)]
     token: Option<String>,
@@ -121,7 +123,16 @@ impl Node {
             401 if self.token.is_some() => {
                 format!("{url} refuses this token: print it anew with `slimcluster token` and the key of this cluster")
             }
-            401 => format!("{url} refuses the request: give the token with --token or SLIMCLUSTER_TOKEN ({text})"),
+            401 => match key::token_from_environment(Scope::Admin) {
+                Some(Ok(_)) => {
+                    format!("{url} refuses the token of the key in the environment: give that of its cluster")
+                }
+                Some(Err(problem)) => format!("{url} needs a token, and none can be derived: {problem}"),
+                None => format!(
+                    "{url} refuses the request: give the token with --token or SLIMCLUSTER_TOKEN, or the cluster key \
+                     with SLIMCLUSTER_KEY_FILE ({text})"
+                ),
+            },
             400 if text.contains("unknown field") => format!("{url} runs an older release: upgrade it first ({text})"),
             404 if path == "/cluster" => format!("{url}{path} answers 404; is this a SlimCluster node?"),
             404 if path.starts_with("/v1/queues") => {
@@ -162,7 +173,7 @@ impl Node {
                 eprintln!("waiting for {url} ...");
             }
         });
-        let timeout = if path == "/cluster" { STATUS_TIMEOUT } else { REQUEST_TIMEOUT };
+        let timeout = if is_status(path) { STATUS_TIMEOUT } else { REQUEST_TIMEOUT };
         let answer = self.open(method, path, body, Some(timeout)).and_then(|answer| {
             let revision = answer.headers().get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
             let status = answer.status().as_u16();
@@ -207,10 +218,17 @@ impl Node {
         // The caller explains error statuses itself. `proxy(None)` ignores `HTTP_PROXY` and its relatives.
         let agent = config.timeout_global(within).proxy(None).build().new_agent();
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
-        if let Some(token) = &self.token {
+        if let Some(token) = self.token_for(path) {
             request = request.header("authorization", format!("Bearer {token}"));
         }
         agent.run(request.body(body)?)
+    }
+
+    /// A request for the status gets no more rights than it needs. A key that cannot be read is reported with the 401,
+    /// because the node may need no token.
+    fn token_for(&self, path: &str) -> Option<String> {
+        let scope = if is_status(path) || path == "/livez" { Scope::Monitor } else { Scope::Admin };
+        self.token.clone().or_else(|| key::token_from_environment(scope)?.ok())
     }
 
     /// Opens a stream of server-sent events, each with its name and data. It fails after `silence` without a line.
@@ -326,6 +344,10 @@ impl Node {
         };
         Failure { reason: printable(&reason), is_unknown }
     }
+}
+
+fn is_status(path: &str) -> bool {
+    path == "/cluster" || path.starts_with("/cluster/nodes")
 }
 
 /// Whether a change may have been applied in spite of this response. A 503 alone proves nothing, because a proxy also

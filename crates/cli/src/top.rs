@@ -83,6 +83,12 @@ pub fn print(node: &Node) -> Result<(), Failure> {
     follow(node, |_, data| writeln!(io::stdout(), "{data}").is_ok())
 }
 
+/// The views of all nodes in the next update.
+pub fn current_views(node: &Node) -> Option<Vec<ClusterView>> {
+    let (_, data) = node.events(LIVE, SILENCE_MAX, |_| ()).ok()?.next()?.ok()?;
+    serde_json::from_str::<Update>(&data).ok().map(|update| update.nodes)
+}
+
 const LIVE: &str = "/cluster/live";
 
 /// Passes updates and errors to the screen, and reconnects after an error. Ends when the screen is gone.

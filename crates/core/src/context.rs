@@ -28,7 +28,7 @@ use crate::raft::Raft;
 use crate::random::Random;
 use crate::storage::{Identity, Phase};
 use crate::warnings::Subject;
-use crate::{ClusterUuid, Instant, NodeId, Nonce, swim};
+use crate::{ClusterUuid, Durability, Instant, NodeId, Nonce, swim};
 
 /// The node owns this value, and lends it to the group.
 pub(crate) struct Context {
@@ -106,10 +106,12 @@ impl Context {
         uuid_of(&self.identity, self.bootstrap.as_ref())
     }
 
-    /// Whether the cluster was ever recovered or restored.
-    pub(crate) fn was_recovered(&self) -> bool {
+    /// Whether an earlier log may have given out the numbers of this one: the cluster was recovered or restored, or it
+    /// was founded in memory, where it may be the successor of a lost one.
+    pub(crate) fn may_follow_a_lost_log(&self) -> bool {
         let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = &self.identity else { return false };
-        uuid.succeeds(bootstrap::founding_uuid(cluster_id, founders))
+        let is_in_memory = founders.nodes().iter().all(|node| node.durability == Durability::Ephemeral);
+        is_in_memory || uuid.succeeds(bootstrap::founding_uuid(cluster_id, founders))
     }
 
     /// The first number for requests to peers. Earlier processes used lower numbers, so answers to them match nothing.

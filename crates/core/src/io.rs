@@ -38,6 +38,17 @@ pub struct LinkId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
+/// How a link has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkEnd {
+    /// The dialled host has answered that no process listens at the address.
+    Refused,
+    /// The other side has taken the connection, and has ended it, for example because it has another key.
+    Closed,
+    /// Anything else, such as a timeout or a missing route.
+    Failed,
+}
+
 #[derive(Clone, Debug)]
 pub enum Input {
     Datagram {
@@ -69,8 +80,7 @@ pub enum Input {
     Disconnected {
         link: LinkId,
         reason: String,
-        /// The dialled host has answered that no process listens at the address.
-        is_refused: bool,
+        end: LinkEnd,
     },
 
     /// All writes up to and including this number are durable.

@@ -449,6 +449,8 @@ mutants! {
     LostClusterKept = "lost-cluster-kept",
     /// Memory: a node takes silent voters for ended ones.
     SilenceTakenForLoss = "silence-taken-for-loss",
+    /// Bootstrap: empty nodes found a cluster although a seed is silent.
+    SilenceTakenForNoCluster = "silence-taken-for-no-cluster",
     /// Stopping: the only voter keeps its vote, although a learner runs.
     NeededVoteKept = "needed-vote-kept",
     /// Stopping: the leader counts on voters that have stopped already.

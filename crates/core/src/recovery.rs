@@ -1,13 +1,13 @@
 //! Keeps ids and fencing tokens from repeating after `slimcluster recover` or `restore` has rolled the log back (rule
-//! 50).
+//! 50). A new cluster in memory may follow a lost one, so it begins like a recovered one.
 //!
-//! Such a number is a count plus the *base*, an offset that is 0 until the first recovery. The lost entries are
-//! unknown, and one backup may be restored twice. So only the wall clock can give a base above all lost numbers.
+//! Such a number is a count plus the *base*, an offset that on disks is 0 until the first recovery. The lost
+//! entries are unknown, and one backup may be restored twice. So only the wall clock can give a base above them.
 //!
 //! The base is 50,000 times the seconds since the start of 2026. Ids can still repeat in two cases:
 //!
 //! * A second recovery loses more log entries than the base has grown since the first: for example, more than 3 million
-//!   entries if the recoveries are a minute apart.
+//!   entries if the recoveries are a minute apart. In memory, a cluster loses all entries of its life.
 //! * The recovered node's clock shows a time before the previous recovery recorded in its data, before 2026, or
 //!   after 2083. The node then ignores the clock, and raises the previous base by one billion. If the same backup is
 //!   restored twice in this way, both restores issue the same ids.

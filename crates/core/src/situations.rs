@@ -271,6 +271,7 @@ situations! {
     YieldedToRecovered: "a node with data stopped, because it met a cluster that was recovered or restored later",
     EmptyNodeBeganAgain: "a node without data gave up a cluster that had no leader",
     LostClusterGivenUp: "a node stopped, because most voters of its cluster in memory had ended",
+    SilentSeedAwaited: "empty nodes founded no cluster, because the address of a seed was silent",
     VoterBehind: "a voter answered the leader, but did not store its entries in time",
     DiskRolledBack: "a node started from an old copy of its own disk",
     DiskCloned: "a node started from an old copy of the disk of another node",

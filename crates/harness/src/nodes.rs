@@ -160,7 +160,10 @@ impl Node {
 
     /// Starts the process, or starts it again with its earlier data.
     pub fn start(&mut self) -> Result<(), String> {
-        let started = Process::logged(command(&self.executable).args(&self.arguments), &self.log);
+        let mut command = command(&self.executable);
+        // The nodes have no cluster key, and so no API token.
+        let started =
+            Process::logged(command.args(&self.arguments).env("SLIMCLUSTER_REQUIRE_TOKEN", "false"), &self.log);
         self.process = Some(started.map_err(|error| format!("{} cannot be started: {error}", self.name))?);
         Ok(())
     }

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,8 +15,9 @@ use std::time::Duration;
 use quinn::{Connecting, VarInt};
 use slimcluster::discovery::BoxFuture;
 use slimcluster::transport::{Stream, StreamListener};
+use tokio::net::UdpSocket;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::socket::{Port, canonical};
 use crate::stream::QuicStream;
@@ -49,9 +50,14 @@ impl StreamListener for Listener {
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
         let endpoint = self.endpoint.clone();
         Box::pin(async move {
+            let own = endpoint.local_addr()?.ip();
             // TLS requires the name of a server. The peer ignores it.
             let connecting = endpoint.connect(to, "slimcluster").map_err(io::Error::other)?;
-            Ok(Box::new(QuicStream::open(connecting).await?) as Box<dyn Stream>)
+            tokio::select! {
+                biased;
+                stream = QuicStream::open(connecting) => Ok(Box::new(stream?) as Box<dyn Stream>),
+                Ok(()) = until_port_is_closed(own, to) => Err(io::ErrorKind::ConnectionRefused.into()),
+            }
         })
     }
 }
@@ -60,6 +66,30 @@ impl Drop for Listener {
     fn drop(&mut self) {
         // This ends `listen` and the tasks of all connections.
         self.endpoint.close(VarInt::from_u32(0), b"");
+    }
+}
+
+/// Ends once the host of `to` says that no process has that port. QUIC cannot tell this from silence, because the
+/// system reports it only to a connected socket.
+async fn until_port_is_closed(own: IpAddr, to: SocketAddr) -> io::Result<()> {
+    // Most handshakes end before this, and need no socket.
+    sleep(PROBE_AFTER).await;
+    let to = canonical(to);
+    let any = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((if own.is_unspecified() { any } else { own }, 0)).await?;
+    socket.connect(to).await?;
+    // Windows reports a closed port as a reset.
+    let is_closed = |kind| matches!(kind, io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset);
+    loop {
+        let probe = async {
+            socket.send(&PROBE).await?;
+            socket.recv(&mut [0]).await
+        };
+        match timeout(PROBE_EVERY, probe).await {
+            Ok(Err(error)) if is_closed(error.kind()) => return Ok(()),
+            Ok(_) => sleep(PROBE_EVERY).await,
+            Err(_) => {}
+        }
     }
 }
 
@@ -107,6 +137,11 @@ async fn finish_handshake(connecting: Connecting, queue: mpsc::Sender<Accepted>,
     }
 }
 
+/// Too short for a QUIC packet, so a node ignores it.
+const PROBE: [u8; 1] = [0x40];
+const PROBE_AFTER: Duration = Duration::from_millis(100);
+/// A host limits its ICMP messages, so one probe may get no answer.
+const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// The limit for streams that wait to be accepted. It is high, because a whole large cluster may restart at once.
 const BACKLOG: usize = 1024;
 /// The limit is high, because many members may share one IP address.

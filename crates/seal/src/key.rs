@@ -14,10 +14,34 @@ pub struct Key {
     name: KeyName,
     pub(crate) datagrams: [u8; 32],
     pub(crate) streams: [u8; 32],
-    /// The API token.
-    admin: [u8; 32],
+    /// The API token of each [`Scope`].
+    tokens: [[u8; 32]; 3],
     /// The key of [`Key::sign`].
     claims: [u8; 32],
+}
+
+/// The rights of an API token. Each scope includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// Reads the status and the metrics.
+    Monitor,
+    /// Also reads data.
+    Read,
+    /// Also changes the data and the cluster.
+    Admin,
+}
+
+impl Scope {
+    pub const ALL: [Scope; 3] = [Scope::Monitor, Scope::Read, Scope::Admin];
+
+    /// The value of `slimcluster token --scope`. The token is derived from it, so it must never change.
+    pub fn name(self) -> &'static str {
+        match self {
+            Scope::Monitor => "monitor",
+            Scope::Read => "read",
+            Scope::Admin => "admin",
+        }
+    }
 }
 
 /// The name of a key, which is no secret: 8 hexadecimal digits of its hash.
@@ -55,7 +79,7 @@ impl Key {
             name: KeyName([a, b, c, d]),
             datagrams: derive("slimcluster datagrams"),
             streams: derive("slimcluster streams"),
-            admin: derive("slimcluster admin"),
+            tokens: Scope::ALL.map(|scope| derive(&format!("slimcluster {}", scope.name()))),
             claims: derive("slimcluster claims"),
         }
     }
@@ -72,9 +96,9 @@ impl Key {
         u128::from_le_bytes(std::array::from_fn(|at| mac[at]))
     }
 
-    /// The API token, which allows administrative requests. It does not reveal the key.
-    pub fn admin_token(&self) -> String {
-        hex(&self.admin)
+    /// An API token. It reveals neither the key nor the token of another scope.
+    pub fn token(&self, scope: Scope) -> String {
+        hex(&self.tokens[scope as usize])
     }
 }
 
@@ -194,7 +218,7 @@ mod tests {
     fn a_key_never_appears_in_a_text() {
         let ring: Keyring = format!(" {ONE}\n,none, {TWO} ").parse().unwrap();
         assert_eq!(format!("{ring:?}"), "Keyring { keys: [Some(Key(b58913ae)), None, Some(Key(bd31b71e))] }");
-        assert_ne!(ring.sealing().unwrap().admin_token(), ONE.to_lowercase());
+        assert_ne!(ring.sealing().unwrap().token(Scope::Admin), ONE.to_lowercase());
     }
 
     #[test]

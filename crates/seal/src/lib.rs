@@ -33,7 +33,7 @@ mod stream;
 
 pub use datagram::{DATAGRAM_OVERHEAD, DatagramOpener, DatagramSealer};
 pub use heard::Heard;
-pub use key::{Key, KeyError, KeyName, Keyring};
+pub use key::{Key, KeyError, KeyName, Keyring, Scope};
 pub use stream::{ANSWER_BYTES, Accepted, Dialling, OPENING_BYTES, Opener, Purpose, Sealer, Session, accept};
 
 /// Why something from another sender was not opened.

@@ -117,10 +117,21 @@ impl ClusterBuilder {
         let naming = self.naming();
         let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
-        let text = || "this program makes no backups, although it has variables for them".to_owned();
+        let text = || "this program makes no backups, although it has a key for them".to_owned();
         // Report a health problem if the operator expects backups, and no extension makes them.
         services.reported.set(ProblemKind::NoBackups, settings.lacks_backups.then(text));
+        #[cfg(feature = "http")]
+        let ops_port = settings.ops.map(crate::http::OpsPort::bind).transpose()?;
         let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));
-        started.await.map_err(|error| naming.reword(error))
+        let cluster = started.await.map_err(|error| naming.reword(error))?;
+        #[cfg(feature = "http")]
+        {
+            cluster.answer_other_nodes();
+            if let Some(Err(error)) = ops_port.map(|port| port.serve(&cluster)) {
+                cluster.shutdown().await;
+                return Err(StartError::of_extension(error));
+            }
+        }
+        Ok(cluster)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::coordination::LockRequest;
-use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Output, RequestId};
+use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkEnd, LinkId, Meta, Output, RequestId};
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};
 use slimcluster_core::peers::message::{
@@ -178,7 +178,7 @@ impl Trial {
                 self.handle(Input::Disconnected {
                     link,
                     reason: "the input says so".to_owned(),
-                    is_refused: link.0 % 4 == 1,
+                    end: [LinkEnd::Failed, LinkEnd::Refused, LinkEnd::Failed, LinkEnd::Closed][link.0 as usize % 4],
                 });
             }
             10 => {

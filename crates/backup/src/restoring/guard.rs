@@ -1,5 +1,5 @@
 //! Keeps nodes with empty data directories from bootstrapping a new, empty cluster while the backup target has backups
-//! of their cluster. It applies if no automatic restore is configured.
+//! of their cluster, or cannot be listed. It applies if no automatic restore is configured.
 //!
 //! Such a cluster would be ready and accept writes, which a later restore would discard. Instead, the node starts in
 //! join-only mode, reports `backups_exist`, and waits for an operator. It still joins a running cluster.
@@ -18,9 +18,8 @@ use crate::repository::Repository;
 use crate::variables::START_EMPTY;
 use crate::{BackupError, Backups, thread};
 
-/// A first start waits this long for an unreachable target, and then bootstraps. Backups must not block a new cluster,
-/// unless the operator has asked for that. The node then warns at this interval.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
+/// A node that waits for its target warns at this interval.
+const WARN_EVERY: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REMEDY: &str = "If the cluster is lost, stop the nodes and run `slimcluster restore`. To begin without that \
                       data, restart all nodes with SLIMCLUSTER_BACKUP_START_EMPTY=true";
@@ -59,8 +58,7 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     let search = {
         // An unowned handle does not keep the node running.
         let cluster = cluster.unowned();
-        let needs_answer = backups.starts_empty == Some(false);
-        thread::run(async move || Ok(poll_own_backup(&cluster, &repository, needs_answer).await))
+        thread::run(async move || Ok(poll_own_backup(&cluster, &repository).await))
     };
     let may_bootstrap = async {
         let mut status = cluster.watch_status();
@@ -79,14 +77,13 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     if !may_bootstrap.await? {
         return Ok(cluster);
     }
-    // The target has no backup of this cluster, or does not answer. Restart the node, now allowed to bootstrap.
+    // The target has no backup of this cluster. Restart the node, now allowed to bootstrap.
     cluster.shutdown().await;
     Ok(node.start().await?)
 }
 
-/// Retries [`own_backup`]. After [`UNREACHABLE_MAX`], a failing target counts as empty, unless it has listed a backup
-/// or the node `needs_answer`.
-async fn poll_own_backup(cluster: &Cluster, repository: &Repository, needs_answer: bool) -> Option<String> {
+/// Retries [`own_backup`] until the target answers. A backup that is listed, but cannot be read, counts as found.
+async fn poll_own_backup(cluster: &Cluster, repository: &Repository) -> Option<String> {
     let target = &repository.address;
     let node = cluster.node_name();
     let show = |text| cluster.show_problem(Problem::new(ProblemKind::Restoring, text));
@@ -103,24 +100,17 @@ async fn poll_own_backup(cluster: &Cluster, repository: &Repository, needs_answe
         }
     });
     loop {
-        if let Ok(found) = timeout(UNREACHABLE_MAX, &mut retries).await {
+        if let Ok(found) = timeout(WARN_EVERY, &mut retries).await {
             return found;
         }
         let last_error = last_error.borrow();
         if let Some(newest) = listed.take() {
             return Some(format!("{newest}, which cannot be read ({last_error})"));
         }
-        let reason = format!("the backup target {target} cannot be read and may have backups: {last_error}");
-        if !needs_answer {
-            log!(
-                WARN,
-                node,
-                "this node may bootstrap an empty cluster, although {reason}. If this cluster had data, stop the nodes \
-                 and run `slimcluster restore`. With {START_EMPTY}=false, empty nodes wait for the target"
-            );
-            return None;
-        }
-        let text = format!("this node has no data, and waits, because {START_EMPTY} is false, and {reason}");
+        let text = format!(
+            "this node has no data, and waits for the backup target {target}, which cannot be read and may have \
+             backups: {last_error}. If it has none, start the nodes once with {START_EMPTY}=true"
+        );
         log!(WARN, node, "{text}");
         drop(shown);
         shown = show(text);

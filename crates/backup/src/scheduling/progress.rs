@@ -172,11 +172,16 @@ impl Progress {
             .gauge("running_percent", "The progress of the backup that this node is making, or 0.")
     }
 
-    /// The values for [`Progress::table`], in the order of its columns. `overdue` is that of the schedule, whose due
-    /// time becomes a request only on a leader that has backups.
+    /// How long a backup has been due. `overdue` is that of the schedule, whose due time becomes a request only on a
+    /// leader that has backups.
+    pub fn due_seconds(&self, overdue: Duration) -> u64 {
+        self.due_since().map_or(0, |time| unix_seconds().saturating_sub(time)).max(overdue.as_secs())
+    }
+
+    /// The values for [`Progress::table`], in the order of its columns.
     pub fn row(&self, overdue: Duration, running_percent: u64) -> Vec<u64> {
         let age = |time| unix_seconds().saturating_sub(time);
-        let due = self.due_since().map_or(0, age).max(overdue.as_secs());
+        let due = self.due_seconds(overdue);
         match &self.record.last {
             Some(last) => vec![age(last.time), due, last.kept, last.bytes, last.sent_bytes, running_percent],
             None => vec![due, due, 0, 0, 0, running_percent],

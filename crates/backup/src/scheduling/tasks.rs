@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use slimcluster::{Cluster, ProblemKind, Task, log};
+use slimcluster::{Cluster, Problem, ProblemKind, Task, log};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +27,10 @@ const FOLLOWER_HEAD_START: Duration = Duration::from_secs(3);
 /// The bounds of the exponential backoff after a failure. A new request ends the pause.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
+const OVERDUE_SECONDS_MAX: u64 = 3_600;
+const OVERDUE_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const OVERDUE_REMEDY: &str = "Check the backup target, and that all nodes have the settings for backups. `slimcluster \
+                              status` shows a backup that is still running";
 
 struct Tasks {
     context: Context,
@@ -70,6 +74,8 @@ impl Tasks {
         let Context { cluster, settings, .. } = &self.context;
         let (keys, kv, target) =
             (self.context.progress_keys(Series::Backups), cluster.kv(), self.repository.address.clone());
+        let schedule = Arc::new(schedule);
+        let overdue = self.report_overdue(Arc::clone(&schedule));
         let percent = Arc::clone(&self.context.running_percent);
         let rows = move || {
             vec![(target.clone(), keys.read_local(&kv).row(schedule.overdue(), percent.load(Ordering::Relaxed)))]
@@ -90,9 +96,27 @@ impl Tasks {
         tokio::select! {
             () = self.run_series(Retention::of_backups(settings.keep, &settings.schedule), Access::Claimed) => {}
             () = bases => {}
+            () = overdue => {}
             () = ownership_monitor::run(&self.context, &self.repository, report) => {}
             () = requests::after_growth(&self.context) => {}
             () = cluster.stopping() => {}
+        }
+    }
+
+    /// Shows the health problem `backup_overdue` while a backup has been due for too long. No attempt need have failed:
+    /// one may hang, or the leader may lack the schedule. Runs forever.
+    async fn report_overdue(&self, schedule: Arc<Task>) {
+        let cluster = &self.context.cluster;
+        let (keys, kv) = (self.context.progress_keys(Series::Backups), cluster.kv());
+        let mut shown = None;
+        loop {
+            sleep(OVERDUE_POLL_INTERVAL).await;
+            if keys.read_local(&kv).due_seconds(schedule.overdue()) <= OVERDUE_SECONDS_MAX {
+                shown = None;
+            } else if shown.is_none() {
+                let text = format!("a backup into {} is more than an hour overdue", self.repository.address);
+                shown = Some(cluster.show_problem(Problem::custom("backup_overdue", text, OVERDUE_REMEDY)));
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use slimcluster::settings::variables;
+use slimcluster::settings::{unless_empty, variables};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
@@ -74,6 +74,7 @@ impl NodeProcess {
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
         let ops = SocketAddr::from((Ipv4Addr::LOCALHOST, ops));
         let all: Vec<String> = seeds.iter().map(SocketAddr::to_string).collect();
+        let required = unless_empty(variables::REQUIRE_TOKEN.name).and_then(std::env::var_os);
         let environment = vec![
             (variables::CLUSTER.name, "dev".into()),
             (variables::NAME.name, name.clone().into()),
@@ -85,6 +86,8 @@ impl NodeProcess {
             (variables::SEEDS.name, all.join(",").into()),
             (variables::HTTP.name, http.to_string().into()),
             ("OPS_ADDRESS", ops.to_string().into()),
+            // A developer may ask for tokens, to try them.
+            (variables::REQUIRE_TOKEN.name, required.unwrap_or_else(|| "false".into())),
         ];
         let command = command.to_vec();
         NodeProcess {

@@ -62,7 +62,7 @@ async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, S
     let http = std::net::TcpListener::bind(slimcluster::for_cli::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
-    let etcd = etcd.bind(agent_options.require_token).map_err(explain_etcd_error).transpose();
+    let etcd = etcd.bind(agent_options.requires_token()).map_err(explain_etcd_error).transpose();
     if let Some(etcd) = &etcd {
         report.add("etcd", etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(with_options));
     }
@@ -90,9 +90,6 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;
     report.add("settings", Ok("a node accepts these settings".to_owned()));
-    if let Some(warning) = rehearsal.proxy_warning {
-        report.note("token", warning.to_owned());
-    }
     // This fails if even an empty node would be near its memory limit.
     report.add("memory", rehearsal.memory);
     let protocols = if options.transport == "quic" { "UDP" } else { "TCP and UDP" };

@@ -22,7 +22,7 @@ impl ClusterView {
                 name if self.learners.contains(name) => "no",
                 _ => "-",
             };
-            let http = member.status_address().unwrap_or("-").to_owned();
+            let http = member.http.as_deref().or(member.ops.as_deref()).unwrap_or("-").to_owned();
             let is_drained = all.iter().any(|view| view.drained && view.node.name == member.name);
             let state = member.state.clone() + if is_drained { ", drained" } else { "" };
             let build = member.build.clone().unwrap_or_else(|| "-".to_owned());

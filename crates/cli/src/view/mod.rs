@@ -11,8 +11,9 @@ mod tasks;
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::MachineView;
-use crate::node::{Failure, Node, ask_all};
+use crate::node::{Failure, Node, encode};
 use crate::tables::Tables;
+use crate::top;
 pub use tasks::{outlook_of_run, tasks, tasks_as_json};
 
 /// The answer to `GET /cluster`. Fields that a later version adds are ignored.
@@ -159,13 +160,6 @@ struct MemberView {
     state: String,
 }
 
-impl MemberView {
-    /// The address at which the member answers `GET /cluster`.
-    fn status_address(&self) -> Option<&str> {
-        self.ops.as_deref().or(self.http.as_deref())
-    }
-}
-
 impl ClusterView {
     pub fn fetch(node: &Node) -> Result<ClusterView, Failure> {
         node.get("/cluster")
@@ -176,32 +170,35 @@ impl ClusterView {
         (self.role == "leader").then_some((self.term, &self.node.name))
     }
 
-    /// Fetches the views of all other members with an HTTP server. Returns this view first, and then those that
-    /// arrived.
-    pub fn fetch_others(self) -> Vec<ClusterView> {
-        // Another program may have the address of a member by now. It gets no token, and its answer is ignored.
-        let others: Vec<Node> = self.others().filter_map(|member| member.status_address().map(Node::new)).collect();
-        let views = ask_all(&others, ClusterView::fetch).into_iter().zip(self.others());
-        let views: Vec<_> =
-            views.filter_map(|(view, member)| view.ok().filter(|view| view.node.id == member.id)).collect();
-        std::iter::once(self).chain(views).collect()
+    /// Fetches the views of the other members through `node`, which has given this one. Returns this view first, and
+    /// then those that arrived.
+    pub fn fetch_others(self, node: &Node) -> Vec<ClusterView> {
+        self.with_views(node, "/cluster/nodes")
     }
 
     /// Like [`ClusterView::fetch_others`], but asks only the leader, so that a silent follower causes no wait.
-    pub fn fetch_leader(mut self) -> Vec<Self> {
-        let leader = self.leader.clone();
-        self.members.retain(|member| Some(&member.name) == leader.as_ref());
-        self.fetch_others()
+    pub fn fetch_leader(self, node: &Node) -> Vec<Self> {
+        let Some(leader) = &self.leader else { return vec![self] };
+        let path = format!("/cluster/nodes?name={}", encode(leader));
+        self.with_views(node, &path)
+    }
+
+    fn with_views(self, node: &Node, path: &str) -> Vec<Self> {
+        // Release 0.1.8 has the views only in the stream of its dashboard.
+        let mut views: Vec<Self> = node.get(path).ok().or_else(|| top::current_views(node)).unwrap_or_default();
+        views.retain(|view| view.node.id != self.node.id);
+        views.insert(0, self);
+        views
     }
 
     fn votes(&self, member: &MemberView) -> bool {
         self.voter_ids.as_ref().map_or(self.voters.contains(&member.name), |ids| ids.contains(&member.id))
     }
 
-    /// The other members that should answer over HTTP.
+    /// The other members that should answer. One without an HTTP server may be built without the code for that.
     fn others(&self) -> impl Iterator<Item = &MemberView> {
-        let serving =
-            self.members.iter().filter(|member| member.id != self.node.id && member.status_address().is_some());
+        let has_server = |member: &MemberView| member.ops.is_some() || member.http.is_some();
+        let serving = self.members.iter().filter(move |member| member.id != self.node.id && has_server(member));
         serving.filter(|member| matches!(&*member.state, "alive" | "suspect"))
     }
 

@@ -15,7 +15,7 @@ fn long_work(all: &[ClusterView]) -> String {
 impl ClusterView {
     /// A line for each import, `VACUUM` and backup that runs in the cluster of `node`, as far as the nodes answer.
     pub fn fetch_long_work(node: &Node) -> String {
-        long_work(&ClusterView::fetch(node).map(ClusterView::fetch_others).unwrap_or_default())
+        long_work(&ClusterView::fetch(node).map(|view| view.fetch_others(node)).unwrap_or_default())
     }
 
     /// For each state machine, the view that is strictest about a downgrade.

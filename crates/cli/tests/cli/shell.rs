@@ -36,7 +36,7 @@ impl Shell {
         let nodes = TestCluster::start_with(1, |_, node| node.key(KEY), setup).await.unwrap();
         nodes[0].0.migrated().await.unwrap();
         let address = nodes.node(0).serve_ops("127.0.0.1:0", nodes.node(0).admin_router()).await.unwrap();
-        let token = KEY.parse::<slimcluster_seal::Key>().unwrap().admin_token();
+        let token = KEY.parse::<slimcluster_seal::Key>().unwrap().token(slimcluster_seal::Scope::Admin);
         Shell { nodes, address, token, folder: tempfile::tempdir().unwrap() }
     }
 

@@ -6,11 +6,13 @@
 //! An `Err` there is a problem that an operator must solve, and becomes a warning.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::message::{Claim, Hello, Input, Message, Output};
+use super::message::{Claim, Hello, Input, Message, Output, Unheard};
 use super::options::BootstrapOptions;
+use super::waiting::silent_seeds_text;
 use crate::mutants::mutant;
 use crate::raft::{Configuration, ConfiguredNode, Standing};
 use crate::random::Random;
@@ -23,6 +25,8 @@ use crate::{ClusterUuid, Durability, Instant, NodeId};
 /// The maximum number of given-up ids that a node remembers. All fit into one message. Only a cluster that never forms
 /// needs more.
 const ABANDONED_MAX: usize = 16;
+/// A node with enough peers warns of silent seeds after this time. A dial takes at most as long.
+const SILENCE_REPORTED_AFTER: Duration = Duration::from_secs(3);
 
 /// A formed cluster to which this node has links.
 pub(super) struct LinkedCluster {
@@ -62,6 +66,8 @@ pub struct Bootstrap {
     other_cluster: Option<(ClusterUuid, Instant)>,
     /// The clusters that the seeds of this node belong to. `None` while the node waits for their answer.
     seed_clusters: Option<Vec<ClusterUuid>>,
+    /// The node promises nothing while an answer is missing.
+    unheard: Unheard,
     /// Until this time, the node promises nothing, so that a running cluster can find it.
     listens_until: Option<Instant>,
     resend_at: Instant,
@@ -100,6 +106,7 @@ impl Bootstrap {
             majority_formed: false,
             other_cluster: None,
             seed_clusters: Some(Vec::new()),
+            unheard: Unheard::None,
             resend_at,
             revision: 0,
             is_leaving: false,
@@ -120,6 +127,7 @@ impl Bootstrap {
             Input::PeerGone(id) => drop(self.peers.remove(&id)),
             Input::Message { from, message } => self.on_message(from, message),
             Input::Seeded(clusters) => self.seed_clusters = clusters,
+            Input::Unheard(unheard) => self.on_unheard(unheard),
             Input::MajorityFormed => self.majority_formed = true,
             Input::IdentityWritten => self.on_identity_written(),
             Input::Timeout => self.on_timeout(),
@@ -158,7 +166,9 @@ impl Bootstrap {
         let claim = match &self.identity.phase {
             // This node reports no set while it must not promise one. A peer would promise the set seconds earlier, and
             // if a node were replaced in between, both would be stuck until they give it up.
-            Phase::Fresh if self.listens_until.is_some() => Claim::Fresh { sees: None },
+            Phase::Fresh if self.listens_until.is_some() || self.unheard != Unheard::None => {
+                Claim::Fresh { sees: None }
+            }
             Phase::Fresh => Claim::Fresh { sees: self.proposed_set.as_ref().map(|(set, _)| self.uuid_of(set)) },
             Phase::Promised(set) => Claim::Promised { uuid: self.uuid_of(set) },
             Phase::Formed { uuid, founders } => {
@@ -226,6 +236,11 @@ impl Bootstrap {
         counts.clone().max().is_some_and(|needed| counts.count() >= needed)
     }
 
+    /// Whether this new node has links to all nodes that a new cluster needs.
+    pub fn has_enough_nodes(&self) -> bool {
+        self.proposed_set.is_some()
+    }
+
     /// How many linked peers belong to no cluster yet.
     pub fn newcomers(&self) -> usize {
         self.peers.values().filter(|peer| !matches!(peer.claim, Claim::Formed { .. })).count()
@@ -247,6 +262,15 @@ impl Bootstrap {
     /// Why the cluster cannot form until a person changes something.
     pub(super) fn refused(&self) -> Option<&str> {
         self.refused.as_deref()
+    }
+
+    fn on_unheard(&mut self, unheard: Unheard) {
+        let had_heard_all = std::mem::replace(&mut self.unheard, unheard) == Unheard::None;
+        // The claim of this node reports its set only while no answer is missing.
+        if had_heard_all != (self.unheard == Unheard::None) && self.proposed_set.is_some() {
+            self.revision += 1;
+            self.broadcast();
+        }
     }
 
     fn on_peer_hello(&mut self, id: NodeId, hello: Hello) {
@@ -474,8 +498,15 @@ impl Bootstrap {
         let set = self.agreed_before.clone().filter(|seen| self.is_partly_promised(seen)).unwrap_or(set);
         // The wait before a promise begins anew whenever the set changes.
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
-        self.proposed_set = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
-        Ok(())
+        let since = unchanged.map_or(self.now, |(_, since)| *since);
+        self.proposed_set = Some((set, since));
+        match &self.unheard {
+            Unheard::Seeds(silent) if self.now.since(since) >= SILENCE_REPORTED_AFTER => {
+                sometimes(Situation::SilentSeedAwaited);
+                Err(silent_seeds_text(silent))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether a peer has promised `set`, and all other members still can. A surplus node that comes in this moment
@@ -518,6 +549,7 @@ impl Bootstrap {
             self.peers.iter().any(|(id, peer)| matches!(peer.claim, Claim::Promised { .. }) && !set.contains(*id));
         set.contains(self.identity.node)
             && !has_rival
+            && self.unheard == Unheard::None
             && set.nodes().iter().filter(|node| node.id != self.identity.node).all(|node| {
                 match self.peers.get(&node.id).map(|peer| &peer.claim) {
                     Some(Claim::Fresh { sees }) => *sees == Some(uuid),

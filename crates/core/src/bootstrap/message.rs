@@ -3,6 +3,8 @@
 //! A *set* is the nodes that form a new cluster together. A node *promises* a set by writing to disk that it will form
 //! no other one. The parent module describes the protocol.
 
+use std::net::SocketAddr;
+
 use crate::raft::Configuration;
 use crate::storage::{Abandoned, Identity};
 use crate::swim::is_plain;
@@ -87,6 +89,15 @@ pub enum Message {
     Invitation(Configuration),
 }
 
+/// The answers without which a new node cannot rule out that its cluster exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unheard {
+    None,
+    /// The addresses of the seeds are not known yet.
+    Discovery,
+    Seeds(Vec<SocketAddr>),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// This node has a link to the peer, which has described itself. A new link with the same peer repeats this input.
@@ -102,6 +113,7 @@ pub enum Input {
     },
     /// The clusters that the seeds of this node belong to. `None`: no seed has answered yet.
     Seeded(Option<Vec<ClusterUuid>>),
+    Unheard(Unheard),
     /// This node's cluster has had a leader. Only formed nodes vote, so a majority has formed the set.
     MajorityFormed,
     /// The last [`Output::WriteIdentity`] is durable.

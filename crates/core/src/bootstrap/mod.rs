@@ -42,6 +42,7 @@
 //!   way, ceil(N/2) ids are given up even if only one member had promised the set.
 //! * A node that meets members of a formed set becomes `JoinOnly` only after a majority has formed this set. Until then
 //!   the members may give the set up, and a node with a disk never leaves `JoinOnly`.
+//! * A node neither promises nor reports a set while a seed is silent (`node/silent_seeds.rs`).
 //! * If more nodes than expected see each other, those with the first names form the cluster.
 //!
 //! Known limit: before a majority has formed the cluster, one member may form it while another gives up and a third
@@ -66,5 +67,5 @@ mod options;
 mod waiting;
 
 pub use bootstrap::{Bootstrap, founding_uuid};
-pub use message::{Claim, Hello, Input, Message, Output, Placement, ZONE_BYTES_MAX, is_zone};
+pub use message::{Claim, Hello, Input, Message, Output, Placement, Unheard, ZONE_BYTES_MAX, is_zone};
 pub use options::BootstrapOptions;

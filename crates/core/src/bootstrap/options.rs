@@ -28,6 +28,8 @@ pub struct BootstrapOptions {
     pub has_discovery: bool,
     /// Discovery lists every running node, so a node whose address it drops has ended.
     pub is_discovery_complete: bool,
+    /// The operator knows that no cluster runs at the seeds that do not answer.
+    pub ignores_silent_seeds: bool,
     /// A node promises nothing for this time after its start. A running cluster may still have its address as a seed,
     /// and then finds it.
     pub listen_first: Duration,
@@ -53,6 +55,7 @@ impl BootstrapOptions {
             placement: None,
             has_discovery: true,
             is_discovery_complete: false,
+            ignores_silent_seeds: false,
             listen_first: Duration::ZERO,
             settle: Duration::from_secs(1),
             release: Duration::from_secs(30),

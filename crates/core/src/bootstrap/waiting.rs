@@ -3,6 +3,8 @@
 //! To form a cluster, each node *promises* the same set of first voters, by writing it to disk. The parent module
 //! describes the phases.
 
+use std::net::SocketAddr;
+
 use super::bootstrap::Bootstrap;
 use super::message::Claim;
 use crate::raft::Configuration;
@@ -111,4 +113,16 @@ impl Bootstrap {
 
 fn joining_text(uuid: ClusterUuid) -> String {
     format!("joining cluster {uuid}: waiting until one of its nodes reports a leader")
+}
+
+pub(super) fn silent_seeds_text(silent: &[SocketAddr]) -> String {
+    const SHOWN_MAX: usize = 5;
+    let shown: Vec<String> = silent.iter().take(SHOWN_MAX).map(SocketAddr::to_string).collect();
+    let more = if silent.len() > SHOWN_MAX { " and others" } else { "" };
+    format!(
+        "waiting for the silent seeds {}{more}, because this cluster may already run there. Start their hosts, or \
+         remove them from the seeds. If no cluster runs there, start the nodes once with \
+         SLIMCLUSTER_IGNORE_SILENT_SEEDS=true",
+        shown.join(", ")
+    )
 }

@@ -145,8 +145,8 @@ impl Group {
         if let Some(builds) = applied.builds {
             // An on-disk state machine may just have been attached, so the durable index must be reported again.
             state.reported_durable = builds.has_disks.then_some(Index(0));
-            // The first announcement after a recovery chooses the offset of new ids and fencing tokens (rule 50).
-            state.awaits_recovery_base = builds.is_empty && cx.was_recovered();
+            // After a lost log, the first announcement chooses the offset of new ids and fencing tokens (rule 50).
+            state.awaits_recovery_base = builds.is_empty && cx.may_follow_a_lost_log();
             self.first_commands.on_builds(cx.id(), &builds);
             self.incompatible_nodes.on_builds(cx.now(), &builds);
             state.builds = builds;

@@ -38,8 +38,8 @@ pub(crate) struct State {
     pub(super) format: LogFormat,
     /// The commands that the build of each node can read, as announced in the log.
     pub(super) builds: Box<Builds>,
-    /// The cluster was recovered or restored, and has not yet chosen the offset that keeps its new ids and fencing
-    /// tokens above the lost ones (rule 50).
+    /// The cluster was recovered, restored or founded in memory, and has not yet chosen the offset that keeps its new
+    /// ids and fencing tokens above the lost ones (rule 50).
     pub(super) awaits_recovery_base: bool,
     /// The last [`Output::Durable`](crate::io::Output::Durable). `None` without a machine on disk.
     pub(super) reported_durable: Option<Index>,

@@ -67,6 +67,8 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for MessagePack {
     }
 }
 
+pub(super) const OTHER_VARIANT: &str = "it would be read as another variant";
+
 /// Most commands are shorter, so writing them allocates memory once.
 pub(super) const USUAL_BYTES: usize = 512;
 
@@ -174,7 +176,7 @@ fn decode_checked<T: Serialize + DeserializeOwned>(codec: u8, bytes: &[u8]) -> R
 /// enum cannot read the compact form, so a later variant such as a `serde_json::Value` takes it. Both values then have
 /// the same `bytes`, and only their human-readable forms differ. A deliberate change, as by `deserialize_with`, also
 /// changes the bytes, and so passes.
-fn check_compact_forms<T: Serialize>(written: &T, read: &T, bytes: &[u8]) -> Result<(), CodecError> {
+pub(super) fn check_compact_forms<T: Serialize>(written: &T, read: &T, bytes: &[u8]) -> Result<(), CodecError> {
     let digest = |codec: u8, value: &T| {
         let mut encoded = Vec::with_capacity(USUAL_BYTES);
         write(codec, &mut encoded, value).ok().map(|()| Summary::of(&encoded).digest)
@@ -182,7 +184,7 @@ fn check_compact_forms<T: Serialize>(written: &T, read: &T, bytes: &[u8]) -> Res
     if digest(CODEC_HUMAN_READABLE, written) != digest(CODEC_HUMAN_READABLE, read)
         && digest(CODEC_MESSAGE_PACK, read) == Some(Summary::of(bytes).digest)
     {
-        return Err(CodecError("it would be read as another variant".to_owned()));
+        return Err(CodecError(OTHER_VARIANT.to_owned()));
     }
     Ok(())
 }

@@ -9,10 +9,10 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 
 use super::codec::{
-    self, CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, Decoded, check_byte_strings, check_command,
-    codec_error, decode_release_0_1_0, read_message_pack, write_human_readable, write_message_pack,
+    self, CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, Decoded, OTHER_VARIANT, check_byte_strings,
+    check_command, codec_error, decode_release_0_1_0, read_message_pack, write_human_readable, write_message_pack,
 };
-use super::nesting::Limited;
+use super::nesting::{Limited, count_compact_forms};
 use super::reply::{decode_reply, encode_reply};
 use super::scan::Scanner;
 use super::snapshot::EncodedState;
@@ -95,18 +95,27 @@ fn read_state<S: StateMachine>(state: &dyn EncodedState) -> Result<Decoded<S>, C
     })
 }
 
-/// Decodes the state. If serde may have read a byte string as text, this also encodes the state again, and fails if the
-/// second encoding has fewer byte strings.
+/// Decodes the state. If serde may have read a byte string as text, or a compact form as another variant, this also
+/// encodes the state again. It fails if the second encoding has fewer byte strings, or has the same content with
+/// another number of compact forms. A deliberate change, as by `deserialize_with`, changes the content.
 fn check_state<S: StateMachine>(state: &dyn EncodedState) -> Result<(), CodecError> {
-    let Decoded { value, has_untyped_bytes, .. } = read_state::<S>(state)?;
-    if !has_untyped_bytes {
+    let Decoded { value, has_untyped_bytes, has_untyped_values } = read_state::<S>(state)?;
+    let compact_forms = state.compact_forms().filter(|count| *count > 0 && has_untyped_values);
+    if !has_untyped_bytes && compact_forms.is_none() {
         return Ok(());
     }
     let [mut written, mut again] = [SCANNED_BYTES; 2].map(Scanner::new);
     io::copy(&mut state.open(), &mut written).map_err(codec_error)?;
-    write_state(codec_of_state(state), &value, &mut again)?;
-    // The first part of each result is the summary, which has the count of byte strings.
-    check_byte_strings(written.finish().0, again.finish().0)
+    let (result, compact_forms_again) = count_compact_forms(|| write_state(codec_of_state(state), &value, &mut again));
+    result?;
+    let [(written, _), (again, _)] = [written, again].map(Scanner::finish);
+    if has_untyped_bytes {
+        check_byte_strings(written, again)?;
+    }
+    if compact_forms.is_some_and(|count| count != compact_forms_again) && written.digest == again.digest {
+        return Err(CodecError(OTHER_VARIANT.to_owned()));
+    }
+    Ok(())
 }
 
 pub(super) fn codec_of_state(state: &dyn EncodedState) -> u8 {

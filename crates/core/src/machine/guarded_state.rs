@@ -42,6 +42,10 @@ impl<G: Fn() -> bool> EncodedState for GuardedState<'_, G> {
             bytes => Box::new(io::BufReader::with_capacity(bytes, reader)),
         }
     }
+
+    fn compact_forms(&self) -> Option<u64> {
+        self.state.compact_forms()
+    }
 }
 
 struct GuardedReader<'a, G> {

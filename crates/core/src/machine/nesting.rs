@@ -24,6 +24,7 @@ pub(super) const STACK_FULL: &str = "it is nested too deeply for the stack of it
 
 thread_local! {
     static DEPTH: Cell<usize> = const { Cell::new(0) };
+    static COMPACT_FORMS: Cell<u64> = const { Cell::new(0) };
     /// The lowest address and the size of the stack's reserve. It is empty in the simulator.
     static RESERVE: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
 }
@@ -32,6 +33,14 @@ thread_local! {
 pub fn declare_stack(bytes: usize) {
     // Stacks grow downwards on all supported platforms.
     RESERVE.set((stack_address().saturating_sub(bytes), bytes / RESERVE_DIVISOR));
+}
+
+/// Also returns how many values have chosen their compact form, as an `IpAddr` does, while `write` encoded them through
+/// [`Limited`]. Only such a value can come back as another variant than in JSON.
+#[inline]
+pub fn count_compact_forms<R>(write: impl FnOnce() -> R) -> (R, u64) {
+    let before = COMPACT_FORMS.get();
+    (write(), COMPACT_FORMS.get() - before)
 }
 
 /// An address outside the declared stack does not count, because a `Serialize` may switch to a stack of its own.
@@ -165,7 +174,9 @@ impl<X: Serializer> Serializer for Limited<X> {
     }
 
     fn is_human_readable(&self) -> bool {
-        self.0.is_human_readable()
+        let is_human_readable = self.0.is_human_readable();
+        COMPACT_FORMS.set(COMPACT_FORMS.get() + u64::from(!is_human_readable));
+        is_human_readable
     }
 }
 

@@ -6,10 +6,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{
-    CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, USUAL_BYTES, check_floats, codec_error,
-    decode_unchanged, write, write_message_pack,
+    CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, Decoded, OTHER_VARIANT, USUAL_BYTES,
+    check_compact_forms, check_floats, codec_error, decode, decode_unchanged, write, write_message_pack,
 };
 use super::host::catch_panic;
+use super::nesting::{Limited, count_compact_forms};
 use crate::storage::Reply;
 
 /// The first byte of a reply that could not be encoded. The reason follows. Earlier releases call it an unknown codec.
@@ -20,12 +21,25 @@ const REASON_CHARS_MAX: usize = 300;
 /// Encodes the reply to a command. Replies to JSON commands are JSON too, because their types may need text. Those to
 /// the commands of a user's codec are MessagePack.
 #[inline]
-pub fn encode_reply<R: Serialize>(command_codec: u8, reply: &R) -> Result<Reply, CodecError> {
+pub fn encode_reply<R: Serialize + DeserializeOwned>(command_codec: u8, reply: &R) -> Result<Reply, CodecError> {
     let codec =
         if matches!(command_codec, CODEC_JSON | CODEC_HUMAN_READABLE) { command_codec } else { CODEC_MESSAGE_PACK };
+    if codec == CODEC_MESSAGE_PACK {
+        let (encoded, compact_forms) = count_compact_forms(|| encode_message_pack_reply(&Limited(reply)));
+        return if compact_forms == 0 { encoded } else { with_same_variants(reply, encoded?) };
+    }
     let encoded = reply_of(codec, |bytes| write(codec, bytes, reply))?;
     if codec == CODEC_JSON {
         check_floats(&encoded, reply)?;
+    }
+    Ok(encoded)
+}
+
+/// Only the node that has the original can tell that its variant would change. Its caller finds all other failures.
+fn with_same_variants<R: Serialize + DeserializeOwned>(reply: &R, encoded: Reply) -> Result<Reply, CodecError> {
+    let bytes = &encoded[1..];
+    if let Ok(Decoded { value, has_untyped_values: true, .. }) = decode::<R>(CODEC_MESSAGE_PACK, bytes) {
+        check_compact_forms(reply, &value, bytes)?;
     }
     Ok(encoded)
 }
@@ -50,7 +64,8 @@ fn failure(CodecError(reason): CodecError) -> Reply {
 /// The reason why this reply could not be encoded, with the remedy.
 pub fn failure_of_reply(reply: &[u8]) -> Option<CodecError> {
     let reason = String::from_utf8_lossy(reply.strip_prefix(&[FAILED])?);
-    Some(CodecError(format!("it could not be written ({reason}): change the type of the reply")))
+    let or_else = if reason == OTHER_VARIANT { ", or set `HUMAN_READABLE` on a state machine in memory" } else { "" };
+    Some(CodecError(format!("it could not be written ({reason}): change the type of the reply{or_else}")))
 }
 
 /// Decodes what [`encode_reply`] returned.

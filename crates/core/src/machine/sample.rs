@@ -13,8 +13,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::codec::{encode_message_pack, read_plain_message_pack};
 use super::host::catch_panic;
+use super::nesting::count_compact_forms;
 use super::reproduction::{Doubt, Reproduced};
 use super::scan::Scanner;
+use super::snapshot::WrittenState;
 use super::typed::{Machine, MachineError};
 use crate::{Index, MachineId};
 
@@ -92,7 +94,8 @@ enum Captured {
 /// The result of encoding one state.
 enum Encoded {
     /// The scanner computes the digest, and also keeps the bytes of a small state.
-    Scanned(Scanner),
+    /// With the number of compact forms.
+    Scanned(Scanner, u64),
     TooLarge,
     Failed(MachineError),
 }
@@ -154,7 +157,9 @@ impl NewSample {
             };
             let mut digest = None;
             match encoded {
-                Encoded::Scanned(scanner) => digest = Some(sampled.check(&state, scanner, program)),
+                Encoded::Scanned(scanner, compact_forms) => {
+                    digest = Some(sampled.check(&state, scanner, compact_forms, program))
+                }
                 Encoded::TooLarge => sampled.too_large.push(state.id),
                 Encoded::Failed(error) => {
                     // An operator must not miss this machine in the comparison.
@@ -171,14 +176,14 @@ impl NewSample {
 
 impl Sampled {
     /// Records whether the state can be loaded, and returns its digests.
-    fn check(&mut self, state: &SampledMachine, scanner: Scanner, program: u64) -> StateDigest {
+    fn check(&mut self, state: &SampledMachine, scanner: Scanner, compact_forms: u64, program: u64) -> StateDigest {
         let SampledMachine { name, machine, doubt, .. } = state;
         let (summary, bytes) = scanner.finish();
         let build = xxh3_64_with_seed(machine.type_name().as_bytes(), program);
         let digest = StateDigest { machine: name.clone(), build, digest: summary.digest, ..StateDigest::default() };
         // A large state is not loaded again, so its order cannot count.
         let Some(bytes) = bytes.map(Bytes::from) else { return digest };
-        let check = catch_panic(|| machine.check_state(&bytes));
+        let check = catch_panic(|| machine.check_state(&WrittenState { state: &bytes, compact_forms }));
         let reproduced = match doubt {
             _ if check.is_err() => Reproduced::NEITHER,
             Some(doubt) => Reproduced::test(&**machine, &bytes, summary, *doubt),
@@ -192,10 +197,10 @@ impl Sampled {
 /// Also returns the part of `bytes_max` that is used up.
 fn encode(machine: &dyn Machine, bytes_max: usize) -> (Encoded, usize) {
     let mut out = LimitedWriter { scanner: Scanner::new(SMALL_BYTES_MAX), room: Some(bytes_max) };
-    let written = catch_panic(|| machine.write_state(&mut out));
+    let (written, compact_forms) = count_compact_forms(|| catch_panic(|| machine.write_state(&mut out)));
     let encoded = match (out.room, written) {
         (None, _) => Encoded::TooLarge,
-        (_, Ok(())) => Encoded::Scanned(out.scanner),
+        (_, Ok(())) => Encoded::Scanned(out.scanner, compact_forms),
         (_, Err(error)) => Encoded::Failed(error),
     };
     (encoded, bytes_max - out.room.unwrap_or(0))

@@ -24,6 +24,7 @@ use super::disk::RequiredCommands;
 use super::entry::ReadableRecord;
 use super::guarded_state::GuardedState;
 use super::host::catch_panic;
+use super::nesting::count_compact_forms;
 use super::readable::ReadableCommands;
 use super::replicated::{MachineInfo, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
@@ -42,6 +43,27 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub trait EncodedState {
     /// Reads the state from its beginning.
     fn open(&self) -> Box<dyn Read + '_>;
+
+    /// The [number of compact forms](count_compact_forms) in the original. Only the node that has written it knows it.
+    fn compact_forms(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// A state that this node has just written, for its check.
+pub struct WrittenState<'a> {
+    pub state: &'a dyn EncodedState,
+    pub compact_forms: u64,
+}
+
+impl EncodedState for WrittenState<'_> {
+    fn open(&self) -> Box<dyn Read + '_> {
+        self.state.open()
+    }
+
+    fn compact_forms(&self) -> Option<u64> {
+        Some(self.compact_forms)
+    }
 }
 
 impl EncodedState for Bytes {
@@ -188,6 +210,8 @@ pub struct Written {
     store: Arc<dyn SnapshotStore>,
     /// The machines whose states are in the snapshot, and not read back yet.
     unchecked: Vec<(MachineId, Arc<dyn Machine>)>,
+    /// The number of compact forms in the state of each machine.
+    compact_forms: VecMap<MachineId, u64>,
 }
 
 /// The result of [`Written::read_back`] for one machine.
@@ -215,14 +239,15 @@ impl NewSnapshot {
             _ => None,
         };
         let unchecked = sources.iter().flat_map(VecMap::iter).filter_map(machine).collect();
+        let mut compact_forms = VecMap::new();
         let bytes = sources.and_then(|sources| {
             let mut writer = PieceWriter::new(&*store, baseline.last.index);
-            let written = write(&mut writer, &replicated, &sources);
+            let written = write(&mut writer, &replicated, &sources).map(|counts| compact_forms = counts);
             // Prefer the storage's own error. The encoder of a state would report it as a failure of the codec.
             writer.failure.take().map_or(written, |failure| Err(unwritable(io::Error::other(failure))))?;
             writer.finish().map_err(unwritable)
         });
-        Written { baseline, bytes, needs: replicated.last_on_disk_by_name(), store, unchecked }
+        Written { baseline, bytes, needs: replicated.last_on_disk_by_name(), store, unchecked, compact_forms }
     }
 }
 
@@ -248,7 +273,8 @@ impl Written {
             let (Some(state), Some(info)) = (states.get(&id), replicated.machines.get(&id)) else { continue };
             let has_room = RefCell::new(&mut *has_room);
             let may_continue = || has_room.borrow_mut()(&info.name, state.bytes);
-            let guarded = GuardedState::new(state, CHUNK_BYTES, may_continue);
+            let written = WrittenState { state, compact_forms: self.compact_forms.get(&id).copied().unwrap_or(0) };
+            let guarded = GuardedState::new(&written, CHUNK_BYTES, may_continue);
             let check = may_continue().then(|| catch_panic(|| machine.check_state(&guarded)));
             let result = if let Some(check) = check
                 && !guarded.has_stopped()
@@ -284,22 +310,27 @@ pub(super) struct Contents {
     pub(super) bytes: u64,
 }
 
-/// Writes the replicated state. Equal states give equal bytes.
+/// Writes the replicated state. Equal states give equal bytes. Returns the number of compact forms in each state.
 pub(super) fn write(
     out: &mut dyn Write,
     replicated: &Replicated,
     sources: &VecMap<MachineId, Source>,
-) -> Result<(), MachineError> {
+) -> Result<VecMap<MachineId, u64>, MachineError> {
+    let mut compact_forms = VecMap::new();
     write_head(out, replicated, |id| sources.contains_key(&id)).map_err(unwritable)?;
-    for source in sources.values() {
+    for (id, source) in sources.iter() {
         let mut state = StateWriter::new(out);
         match source {
-            Source::Machine(machine) => catch_panic(|| machine.write_state(&mut state))?,
+            Source::Machine(machine) => {
+                let (written, count) = count_compact_forms(|| catch_panic(|| machine.write_state(&mut state)));
+                written?;
+                compact_forms.insert(*id, count);
+            }
             Source::Snapshot(stored) => drop(io::copy(&mut stored.open(), &mut state).map_err(unwritable)?),
         }
         state.finish().map_err(unwritable)?;
     }
-    Ok(())
+    Ok(compact_forms)
 }
 
 /// Writes everything but the states.

@@ -17,10 +17,10 @@ use super::encoding::{Encoding, codec_of_state, is_library_codec};
 use super::guarded_state::GuardedState;
 use super::journal::Journal;
 use super::lock::StateLock;
-use super::nesting::{STACK_FULL, TOO_DEEP, is_stack_full};
+use super::nesting::{STACK_FULL, TOO_DEEP, count_compact_forms, is_stack_full};
 use super::readable::ReadableCommands;
 use super::reply::reply_or_failure;
-use super::snapshot::EncodedState;
+use super::snapshot::{EncodedState, WrittenState};
 use super::state_machine::{ApplyContext, StateMachine};
 use super::to_apply::ToApply;
 use crate::format::{Era, FORMAT_HUMAN_READABLE, LogFormat, UnknownFormat};
@@ -164,9 +164,10 @@ pub trait Machine: Send + Sync {
     /// The encoded and checked state. It may be large, so a node only uses [`Machine::write_state`].
     fn snapshot(&self) -> Result<Bytes, MachineError> {
         let mut state = Vec::new();
-        self.write_state(&mut state)?;
+        let (written, compact_forms) = count_compact_forms(|| self.write_state(&mut state));
+        written?;
         let state = Bytes::from(state);
-        self.check_state(&state).map(|()| state)
+        self.check_state(&WrittenState { state: &state, compact_forms }).map(|()| state)
     }
 
     /// Replaces the state; `None` is the state before the first command. After an error the old state is unchanged.

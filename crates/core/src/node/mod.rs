@@ -19,7 +19,7 @@
 //!
 //! Reading order: `node` (the interface), `turn`, `peer_events`, `contacts` (which links are needed), `consensus` (its
 //! start and end), `shutdown` and `stopping`. The last section below introduces `repair`, `other_clusters`,
-//! `restore_check` and `majority_loss`.
+//! `restore_check`, `majority_loss` and `silent_seeds`.
 //!
 //! A *link* is a stream connection to a peer, and its handshake is the *greeting* (`Hello`). The *configuration* is the
 //! list of voters and learners. The *cluster id* is a setting, while the *uuid* identifies one bootstrapped cluster,
@@ -61,6 +61,7 @@
 //! * **A restore beside the original cluster.** `node/restore_check.rs` stops the restored node instead of that
 //!   cluster.
 //! * **A cluster without disks.** `node/majority_loss.rs` decides when such a cluster has lost its state.
+//! * **Empty nodes beside a cluster that does not answer.** `node/silent_seeds.rs` makes them wait for it.
 //!
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
@@ -76,6 +77,7 @@ mod peer_events;
 mod repair;
 mod restore_check;
 mod shutdown;
+mod silent_seeds;
 mod stopping;
 mod turn;
 

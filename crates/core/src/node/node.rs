@@ -10,6 +10,7 @@ use super::majority_loss::MajorityLossDetector;
 use super::other_clusters::ClusterAffiliation;
 use super::repair::StoreRepair;
 use super::restore_check::RestoreCheck;
+use super::silent_seeds::SilentSeeds;
 use super::stopping::Stopping;
 use crate::bootstrap;
 use crate::context::Context;
@@ -48,6 +49,8 @@ pub struct Node {
     pub(super) restore_check: Option<Box<RestoreCheck>>,
     /// Detects that a cluster without disks has lost its data.
     pub(super) majority_loss: MajorityLossDetector,
+    /// Keeps a new node from founding a cluster while one may run at a seed.
+    pub(super) silent_seeds: SilentSeeds,
     /// Replaces this node's data after corruption.
     pub(super) repair: StoreRepair,
     pub(super) lifecycle: Lifecycle,
@@ -97,6 +100,7 @@ impl Node {
             affiliation: ClusterAffiliation::default(),
             restore_check: None,
             majority_loss: MajorityLossDetector::default(),
+            silent_seeds: SilentSeeds::default(),
             repair: StoreRepair::default(),
             lifecycle: Lifecycle::Running,
             idle: None,
@@ -129,6 +133,7 @@ impl Node {
             }
             _ => node.start_bootstrap(),
         }
+        node.silent_seeds.consult(&mut node.cx);
         node.advertise_cluster();
         node.update_link_targets();
         Ok(node)
@@ -178,7 +183,7 @@ impl Node {
             Input::Accepted { link, from } => cx.links_mut().handle_accepted(now, link, from),
             Input::Opened(link) => cx.links_mut().handle_opened(link),
             Input::Frame { link, bytes } => self.on_frame(link, &bytes),
-            Input::Disconnected { link, is_refused, .. } => cx.links_mut().handle_disconnected(now, link, is_refused),
+            Input::Disconnected { link, end, .. } => cx.links_mut().handle_disconnected(now, link, end),
             Input::Advertise(meta) => self.advertise(meta),
             Input::Message(input) => {
                 let own = cx.id();

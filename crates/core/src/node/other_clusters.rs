@@ -19,7 +19,7 @@ use crate::storage::Phase;
 use crate::{ClusterUuid, Instant, NodeId, swim};
 
 /// A new node waits this long for its seeds, before it joins a cluster that has found it. A DNS lookup may take 5 s.
-const SEEDS_ANSWER_BY: Instant = Instant::from_micros(6_000_000);
+pub(super) const SEEDS_ANSWER_BY: Instant = Instant::from_micros(6_000_000);
 
 #[derive(Debug, Default)]
 pub(super) struct ClusterAffiliation {

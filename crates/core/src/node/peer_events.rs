@@ -175,6 +175,7 @@ impl Node {
     pub(super) fn on_discovered(&mut self, mut addresses: Vec<SocketAddr>) {
         let cx = &mut self.cx;
         self.majority_loss.note_listed(cx, &addresses);
+        self.silent_seeds.on_discovered(cx, &addresses);
         self.restore_check.iter_mut().for_each(|restore_check| restore_check.on_discovered(cx.now(), &addresses));
         // SWIM recognises its own address by itself.
         addresses.retain(|address| cx.membership().swim().is_some() || *address != cx.options().address);

@@ -63,6 +63,7 @@ impl Node {
     pub(super) fn run_parts(&mut self) -> bool {
         // A new node learns which cluster its seeds belong to.
         other_clusters::consult_seeds(&mut self.cx);
+        self.silent_seeds.consult(&mut self.cx);
         self.drain_parts();
         let outputs = self.cx.outbox().len();
         // Send the waiting commands and reads to the leader.

@@ -14,6 +14,7 @@ use crate::store::BYTES_MAX_DEFAULT;
 /// The settings of a [`Server`]. Give all nodes the same user, password and size.
 ///
 /// An address beyond loopback requires [`tls`](Self::tls), and [`client_ca`](Self::client_ca) or [`user`](Self::user).
+/// A node with a cluster key needs one of the last two [also on loopback](Server::check_authentication).
 #[must_use]
 pub struct ServerBuilder {
     address: String,
@@ -85,6 +86,7 @@ impl ServerBuilder {
             return Err(refused("the user of etcd", name, "give a name and a password that are not empty"));
         }
         let url = self.url.as_deref().map(|url| checked_url(url, self.scheme())).transpose()?;
+        let has_client_ca = self.client_ca.is_some();
         let tls = match (self.identity, self.client_ca) {
             (Some((certificate, key)), client_ca) => Some(Tls::new(TlsFiles { certificate, key, client_ca })?),
             (None, Some(file)) => {
@@ -98,7 +100,7 @@ impl ServerBuilder {
         };
         let (listener, address) = listen(address)
             .map_err(|error| unusable(format!("{error}; give an address of this host and a port that is free")))?;
-        Ok(Server { listener, address, url, tls, user: self.user, bytes_max: self.bytes_max })
+        Ok(Server { listener, address, url, tls, has_client_ca, user: self.user, bytes_max: self.bytes_max })
     }
 
     fn scheme(&self) -> &'static str {

@@ -15,7 +15,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use slimcluster::transport::NoSigpipeStream;
-use slimcluster::{Cluster, log};
+use slimcluster::{Cluster, StartError, log};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -47,6 +47,7 @@ pub struct Server {
     /// The URL to advertise, if the user has set one.
     pub(super) url: Option<String>,
     pub(super) tls: Option<Tls>,
+    pub(super) has_client_ca: bool,
     /// The name and the password that clients must give.
     pub(super) user: Option<(String, String)>,
     /// The size limit of the store.
@@ -64,16 +65,35 @@ impl Server {
         self.address
     }
 
+    /// Fails unless clients need a password or a certificate. [`Server::serve`] demands that on a node that
+    /// [requires API tokens](Cluster::requires_token), because a proxy on this host could let anybody in.
+    ///
+    /// # Errors
+    /// The server has neither a user nor a client CA.
+    pub fn check_authentication(&self) -> Result<(), StartError> {
+        if self.user.is_some() || self.has_client_ca {
+            return Ok(());
+        }
+        let problem = "the cluster key does not guard the port for etcd; give --etcd-user or --etcd-client-ca (in Rust: \
+                       user or client_ca). If no proxy runs on this host, SLIMCLUSTER_REQUIRE_TOKEN=false lets its \
+                       clients in";
+        Err(StartError::Address { address: self.address.to_string(), problem: problem.to_owned() })
+    }
+
     /// Serves clients until the node stops, like a server in [`Cluster::serve_with`]. Call it soon after the start.
     ///
     /// # Errors
-    /// The node has no consensus, its tags have no room for the URL, or it has failed. The node is stopped, too.
+    /// The node has no consensus, its tags have no room for the URL, it has failed, or
+    /// [`Server::check_authentication`] fails. The node is stopped, too.
     pub async fn serve(self, cluster: &Cluster) -> slimcluster::Result<()> {
         cluster.serve_with(self.run(cluster)).await
     }
 
     fn run(mut self, cluster: &Cluster) -> SyncBoxFuture<'_, slimcluster::Result<()>> {
         Box::pin(async move {
+            if cluster.requires_token() {
+                self.check_authentication()?;
+            }
             let url = self.url.take().unwrap_or_else(|| self.default_url(cluster));
             // Other nodes read this tag for their list of members.
             cluster.tag(URL_TAG, &url)?;

@@ -18,6 +18,8 @@ use crate::service::QueueService;
 use crate::state::{Backlog, Command, Cursor, Reply};
 use crate::{JobFilter, JobId, JobState, Queue, StoredJob};
 
+/// `jobs` lists jobs, and `job` shows one. The other actions change the queue, so they are logged.
+const READ_ONLY_ACTIONS: &[&str] = &["jobs", "job"];
 const JOBS_SHOWN: usize = 25;
 /// Lists show only the beginning of a payload: the dashboard polls every second, and a payload may have 1 MiB.
 const PAYLOAD_BYTES_SHOWN: usize = 200;
@@ -40,7 +42,9 @@ struct Asked {
 pub(crate) fn add_actions(table: ShownTable, service: Weak<QueueService>) -> ShownTable {
     let history = Arc::<History>::default();
     tokio::spawn(take_samples(service.clone(), Arc::clone(&history)));
-    table.with_actions(move |action| answer(service.upgrade(), Arc::clone(&history), action))
+    table
+        .with_read_only_actions(READ_ONLY_ACTIONS)
+        .with_actions(move |action| answer(service.upgrade(), Arc::clone(&history), action))
 }
 
 async fn take_samples(service: Weak<QueueService>, history: Arc<History>) {
@@ -75,9 +79,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
         body.extend(piece.map_err(invalid)?);
     }
     let Asked { id, state, key, from } = serde_json::from_slice(&body).map_err(invalid)?;
-    // "jobs" lists jobs, and "job" shows one. The other actions change the queue, so they are logged.
-    let is_read_only = ["jobs", "job"].contains(&action.name.as_str());
-    if !is_read_only {
+    if !READ_ONLY_ACTIONS.contains(&action.name.as_str()) {
         let node = queue.service.store.cluster().node_name();
         let job = id.map(tracing::field::display);
         let state = state.map(tracing::field::debug);

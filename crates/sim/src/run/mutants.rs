@@ -117,6 +117,7 @@ pub fn home(mutant: Mutant) -> Home {
         Mutant::StoppedVotersCounted
         | Mutant::PartialAnswerBelieved
         | Mutant::FoundedAtOnce
+        | Mutant::SilenceTakenForNoCluster
         | Mutant::RestNotAwaited => Home::Worlds(Profile::Platform),
         _ => Home::Worlds(Profile::General),
     }

@@ -72,7 +72,7 @@ pub(crate) struct App {
     machine: Option<MachineId>,
     pub orders: Arc<Orders>,
     /// The number that state machines add to their ids and tokens.
-    recovery_base: u64,
+    pub recovery_base: u64,
     pub on_disk: Option<DiskCopy>,
     /// The last append that this process has acknowledged.
     pub served: u64,

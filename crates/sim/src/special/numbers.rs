@@ -22,6 +22,10 @@ impl Numbers {
         self.floors.insert(cluster, self.seen.clone());
     }
 
+    pub fn highest(&self, kind: &str) -> u64 {
+        self.seen.get(kind).copied().unwrap_or(0)
+    }
+
     pub fn on_seen(&mut self, cluster: ClusterUuid, kind: &'static str, number: u64) -> Verdict {
         let floor = self.floors.get(&cluster).and_then(|floors| floors.get(kind)).copied().unwrap_or(0);
         if number <= floor || number >= NUMBERS_END {

@@ -194,6 +194,10 @@ impl Cluster {
             // The application's tags have priority. So remove the internal tag about the HTTP server first, and add it
             // again if it still fits.
             let server = HttpServer::of(meta);
+            // Without that tag, other nodes would stop encrypting the requests that they forward.
+            if server == Some(HttpServer::Sealed) {
+                return meta.tags.set(name, value);
+            }
             let result = meta.tags.set(SERVER_TAG, "").and_then(|()| meta.tags.set(name, value));
             if let Some(server) = server {
                 announce_http(meta, server);
@@ -317,6 +321,13 @@ impl Cluster {
     /// Whether the node has stopped.
     pub fn is_stopped(&self) -> bool {
         self.shared().stop().has_reached(StopPhase::Ended)
+    }
+
+    /// Whether this node has a cluster key, and [trusts no client](crate::ClusterBuilder::require_token) for its
+    /// address. A server of an extension must then authenticate its clients, too.
+    pub fn requires_token(&self) -> bool {
+        let settings = self.shared().settings();
+        settings.has_key() && settings.requires_token != Some(false)
     }
 
     /// Stops the node without telling the other nodes, like a crash. For tests. Waits like [`Cluster::shutdown`].

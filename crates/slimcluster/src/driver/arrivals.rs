@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use slimcluster_core::io::{Input, LinkId};
+use slimcluster_core::io::{Input, LinkEnd, LinkId};
 
 use super::shared::Shared;
 use crate::transport::Stream;
@@ -32,7 +32,7 @@ pub(super) enum Arrival {
     /// An accepted connection, before its handshake.
     Stream(Box<dyn Stream>, SocketAddr),
     /// A connection has ended: its id, the reason, and whether the dialled host refused the connection.
-    Ended(LinkId, String, bool),
+    Ended(LinkId, String, LinkEnd),
 }
 
 // Backpressure: if this many bytes wait for the event loop, stream readers pause and datagrams are dropped.
@@ -58,8 +58,8 @@ impl Arrivals {
         self.add(Arrival::Stream(stream, from));
     }
 
-    pub fn push_ended(&self, link: LinkId, reason: String, is_refused: bool) {
-        self.add(Arrival::Ended(link, reason, is_refused));
+    pub fn push_ended(&self, link: LinkId, reason: String, end: LinkEnd) {
+        self.add(Arrival::Ended(link, reason, end));
     }
 
     pub fn push_datagram(&self, input: Input) {

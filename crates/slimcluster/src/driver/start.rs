@@ -338,6 +338,7 @@ fn consensus_options(
             initial_names: raft.initial_names.clone(),
             has_discovery,
             is_discovery_complete: settings.are_seeds_complete,
+            ignores_silent_seeds: settings.ignores_silent_seeds,
             listen_first,
             may_vote: raft.may_vote,
             // Unlike the count above, this one is also set on a node that only joins.

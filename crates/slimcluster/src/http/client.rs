@@ -284,15 +284,15 @@ pub(super) fn set_socket_options(stream: &TcpStream, silence: Duration) {
 
 /// Sends a request once, on a connection of its own, and reads the whole answer.
 pub(super) async fn request_once(
-    authority: &str,
+    route: &Route,
     request: Request<Body>,
     within: Duration,
 ) -> Result<Response<Bytes>, SendError> {
     let deadline = Instant::now() + within;
+    let authority = &route.to_string();
     let late = || format!("{authority} has not answered in time");
-    let route = Route::Plain(authority.to_owned());
     // The pool is new and empty, so the count of link replacements does not matter, and is 0.
-    let connected = timeout_at(deadline, Client::default().connection(&route, Protocol::Http1, 0)).await;
+    let connected = timeout_at(deadline, Client::default().connection(route, Protocol::Http1, 0)).await;
     let mut connection = connected.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::NotSent { reason })?;
     let answer = async {
         let (head, body) = connection.send(request).await?.into_parts();

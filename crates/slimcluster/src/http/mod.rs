@@ -67,4 +67,4 @@ pub(crate) use forwarding::probes::Probes;
 pub use forwarding::to_leader::{DelegateToLeader, DelegateToLeaderService};
 pub use forwarding::to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
 pub use limit::{LimitRequests, LimitRequestsService};
-pub(crate) use routes::Tokens;
+pub(crate) use routes::{OpsPort, Tokens};

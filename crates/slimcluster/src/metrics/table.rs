@@ -46,6 +46,7 @@ struct Source {
     table: Table,
     rows: Box<dyn Fn() -> Vec<Row> + Send + Sync>,
     actions: OnceLock<Box<dyn Fn(Action) -> Answering + Send + Sync>>,
+    read_only_actions: OnceLock<&'static [&'static str]>,
 }
 
 /// All registered tables of a node.
@@ -98,7 +99,12 @@ impl Cluster {
     ) -> ShownTable {
         // A panic must not take the other metrics and the status with it.
         let rows = move || catch_unwind(AssertUnwindSafe(&rows)).unwrap_or_default();
-        let source = Arc::new(Source { table, rows: Box::new(rows), actions: OnceLock::new() });
+        let source = Arc::new(Source {
+            table,
+            rows: Box::new(rows),
+            actions: OnceLock::new(),
+            read_only_actions: OnceLock::new(),
+        });
         self.sources().push(Arc::clone(&source));
         ShownTable { cluster: self.unowned(), source }
     }
@@ -129,6 +135,15 @@ impl Cluster {
         Some(handler(action))
     }
 
+    /// Whether this action changes nothing, in each table of this name that has actions.
+    #[cfg(feature = "http")]
+    pub(crate) fn is_read_only_action(&self, table: &str, action: &str) -> bool {
+        let sources = self.sources();
+        let mut fitting = sources.iter().filter(|it| it.table.name == table && it.actions.get().is_some()).peekable();
+        fitting.peek().is_some()
+            && fitting.all(|source| source.read_only_actions.get().is_some_and(|names| names.contains(&action)))
+    }
+
     fn sources(&self) -> MutexGuard<'_, Vec<Arc<Source>>> {
         self.services().tables.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -145,6 +160,13 @@ impl ShownTable {
         F: Future<Output = Result<ActionAnswer>> + Send + 'static,
     {
         self.source.actions.get_or_init(|| Box::new(move |action| Box::pin(handler(action))));
+        self
+    }
+
+    /// Names the [actions](ShownTable::with_actions) that change nothing. An API token with the scope `read` may use
+    /// them. All others need the scope `admin`.
+    pub fn with_read_only_actions(self, names: &'static [&'static str]) -> Self {
+        self.source.read_only_actions.get_or_init(|| names);
         self
     }
 }

@@ -27,7 +27,7 @@ mod hold;
 pub(crate) mod keys;
 mod limits;
 pub(crate) mod locks;
-mod messages;
+pub(crate) mod messages;
 mod owner;
 pub(crate) mod rates;
 mod replicas;

@@ -20,14 +20,14 @@ use super::deployment::Deployment;
 use super::environment;
 use super::extension::{Extension, Extensions};
 use super::key_source::KeySource;
-use super::known_variables::{BACKUP, KnownVariables};
+use super::known_variables::{BACKUP, BACKUP_KEYS, KnownVariables};
 use super::membership::Membership;
 use super::naming::Naming;
 use super::node::{PlugIns, Settings};
 use super::request_timeout::RequestTimeout;
 use super::serialization::Serialization;
-use super::values;
-use super::variables::{BUILD, KEY, MEMORY_LIMIT, REQUIRE_TOKEN, SQL_CACHE, ZONE};
+use super::variables::{BUILD, IGNORE_SILENT_SEEDS, JOIN, KEY, MEMORY_LIMIT, OPS, REQUIRE_TOKEN, SQL_CACHE, ZONE};
+use super::{slips, values};
 use crate::discovery::{Discover, Seeds, check_address_text};
 use crate::error::{StartError, check_cluster_id, check_text};
 use crate::status::BUILD_TAG;
@@ -96,11 +96,12 @@ impl ClusterBuilder {
         }
     }
 
-    /// Gives the node the clock of a test cluster, and turns off the warnings about unused variables.
+    /// Gives the node the clock of a test cluster, lets its HTTP clients in, and ignores the developer's variables.
     #[cfg(feature = "testing")]
     pub(crate) fn in_test(mut self, time: Arc<crate::base::time::Time>) -> Self {
         self.settings.time = time;
         self.known_variables.covers_all = true;
+        self.settings.requires_token.get_or_insert(false);
         self
     }
 
@@ -114,6 +115,13 @@ impl ClusterBuilder {
     pub(super) fn of_variables(mut self, deployment: Deployment, names: Vec<&'static str>) -> Self {
         self.known_variables.names = names;
         ClusterBuilder { deployment: Some(deployment), ..self }
+    }
+
+    /// Takes the variables that have no method.
+    pub(super) fn with_variables(mut self, variable: environment::Lookup<'_>) -> Result<Self, StartError> {
+        self.settings.ops = OPS.read(variable)?;
+        self.settings.ignores_silent_seeds = IGNORE_SILENT_SEEDS.read(variable)?.unwrap_or_default();
+        Ok(self)
     }
 
     /// The name of this node. It must be unique in the cluster. Default: the host name.
@@ -220,11 +228,11 @@ impl ClusterBuilder {
         self
     }
 
-    /// Whether HTTP clients on this host need the API token, too. Say yes if a proxy or a side-car runs on this host:
-    /// the node cannot always tell it from a local client.
+    /// With `false`, the status and the metrics are open to all, and HTTP clients on this host need no API token for
+    /// `/v1`. Without a cluster key, they need none for `/admin` either. This is unsafe if a proxy or a sidecar runs on
+    /// this host, because remote clients can then look local. With `true`, the node refuses to start without a key.
     ///
-    /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, local clients need no API token,
-    /// and a node with a key logs a warning if it serves `/v1`, or if other hosts can reach it.
+    /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, all clients need a token.
     pub fn require_token(mut self, required: bool) -> Self {
         self.settings.requires_token = Some(required);
         self
@@ -275,7 +283,7 @@ impl ClusterBuilder {
     /// Promises that the seeds always resolve to all running nodes, also to those that are cut off. A cluster in memory
     /// then counts a voter as ended once its address is dropped. A false promise can cause a split brain.
     ///
-    /// Default: yes in Kubernetes, and no elsewhere.
+    /// Default: no. In Kubernetes, the promise holds for a headless Service with `publishNotReadyAddresses`.
     pub fn seeds_complete(mut self, complete: bool) -> Self {
         self.settings.are_seeds_complete = complete;
         self
@@ -379,18 +387,34 @@ impl ClusterBuilder {
         let known_variables = std::mem::take(&mut self.known_variables);
         self.settings.data_directory = self.wal_directory().and_then(|path| std::path::absolute(path).ok());
         let (mut settings, plug_ins) = self.validated()?;
-        known_variables.warn_of_unused(&settings.node_name);
-        // Find out whether variables ask for backups that no extension makes. They do not apply to a node in memory
-        // that the program has configured itself, such as a second node in the process.
+        if !known_variables.covers_all {
+            settings.ops = settings.ops.or(OPS.read(values::variable)?);
+            settings.ignores_silent_seeds |= IGNORE_SILENT_SEEDS.read(values::variable)?.unwrap_or_default();
+        }
+        let unread = known_variables.unread();
+        // The variables for backups do not apply to a node in memory that the program has configured itself, such as a
+        // second node in the process.
         let is_durable = plug_ins.storage.as_ref().is_some_and(|it| it.durability() != Durability::Ephemeral);
-        let wants_backups = deployment.as_ref().is_some_and(|it| it.wants_backups)
-            || (is_durable || deployment.is_some()) && environment::wants_backups(values::variable);
-        settings.lacks_backups = wants_backups && settings.has_consensus() && !known_variables.covers(BACKUP);
+        if (is_durable || deployment.is_some()) && settings.has_consensus() && !known_variables.covers(BACKUP) {
+            if deployment.as_ref().is_some_and(|it| it.wants_backups) {
+                return Err(slips::without_backups(BACKUP));
+            }
+            slips::check_no_backup_is_expected(&unread)?;
+            settings.lacks_backups = unread.iter().any(|variable| BACKUP_KEYS.contains(&&*variable.name));
+        }
+        slips::check_spelling(&unread, |name| values::unless_empty(name).is_some())?;
         if let Some(deployment) = deployment {
             // Apply the operator's variables again, in case the program has overwritten them.
+            let only_joins = deployment.joins || deployment.never_votes;
             deployment.enforce(&mut settings, &plug_ins)?;
-            environment::warn_of_template_leftovers(&settings.cluster_id, &settings.node_name);
+            if !only_joins {
+                slips::check_cluster_name(&settings, &plug_ins)?;
+            }
+            environment::warn_of_template_leftover(&settings.node_name);
+        } else {
+            slips::heed_unread(&unread, &mut settings, &plug_ins)?;
         }
+        unread.iter().filter(|variable| variable.name != JOIN.name).for_each(|it| it.warn(&settings.node_name));
         Ok((settings, plug_ins))
     }
 

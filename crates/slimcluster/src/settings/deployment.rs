@@ -35,7 +35,7 @@ pub(super) struct Deployment {
     /// The settings of Raft as the variables gave them, to detect those that the program has replaced.
     pub raft: Raft,
     pub initial_names: Option<Vec<String>>,
-    /// Whether a `SLIMCLUSTER_BACKUP` variable is set.
+    /// Whether `SLIMCLUSTER_BACKUP` is set.
     pub wants_backups: bool,
     /// No variable is set, and the values are the defaults for `cargo run`; see `development.rs`.
     pub is_development: bool,
@@ -62,6 +62,10 @@ impl Deployment {
                 raft.initial_names = Some(names);
             }
             if !self.is_development {
+                // With too low a number, each few nodes would found a cluster of their own.
+                if raft.initial_names.is_none() {
+                    raft.node_count = raft.node_count.max(self.raft.node_count);
+                }
                 for variable in overridden_variables(&self.raft, raft) {
                     let cause = "this program gives .consensus(..) another value. Make both equal";
                     log!(WARN, node = settings.node_name, "{variable} has no effect, because {cause}");
@@ -84,11 +88,11 @@ impl Deployment {
             true => "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; remove one of the two",
             false => "this program keeps all data in memory, so a stop loses it; turn on SLIMCLUSTER_EPHEMERAL instead",
         };
-        if could_hold_data(&data) {
+        if !self.is_ephemeral || could_hold_data(&data) {
             return Err(StartError::option(variables::DATA.name, data.display(), problem));
         }
-        // Only warn if the directory is empty and not writable. The Kubernetes Deployment of release 0.1.2 inherits
-        // such a directory from its container image, and must still start.
+        // The operator has asked for memory, and the directory is empty and not writable. A container inherits such a
+        // directory from its image.
         log!(WARN, node = settings.node_name, "the data directory {data:?} is not used: {problem}");
         Ok(())
     }

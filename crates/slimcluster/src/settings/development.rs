@@ -12,7 +12,7 @@ use std::{env, fs};
 use tracing::Level;
 
 use super::known_variables::PREFIX;
-use super::variables::{CLUSTER, NAME, NODES, PORT};
+use super::variables::{CLUSTER, NAME, NODES, PORT, REQUIRE_TOKEN};
 use crate::log;
 
 /// Added to the error about missing variables.
@@ -50,6 +50,8 @@ pub(super) fn variable(name: &str) -> Option<String> {
         (NODES.name, "1"),
         // Any free port, so that two programs can run side by side.
         (PORT.name, "0"),
+        // The node has no cluster key, and so no API token.
+        (REQUIRE_TOKEN.name, "false"),
     ];
     values.into_iter().find(|(known, _)| *known == name).map(|(_, value)| value.to_owned())
 }

@@ -45,7 +45,7 @@ pub(crate) fn builder_from_env() -> Result<ClusterBuilder, StartError> {
 
 /// `development_data` is the data directory of a program that runs under `cargo run` without any variable.
 fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>) -> Result<ClusterBuilder, StartError> {
-    let wants_backups = wants_backups(variable);
+    let wants_backups = variable(BACKUP).is_some_and(|text| !values::clean(&text).is_empty());
     // Record each variable that has a value, so that the node can warn about those that nothing reads.
     let read_names = RefCell::new(Vec::new());
     let variable: Lookup<'_> = &|name| variable(name).inspect(|_| read_names.borrow_mut().push(name));
@@ -100,7 +100,8 @@ fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>)
         .transport(transport)
         .membership(timing::of_swim(variable)?)
         .consensus(raft.clone())
-        .seeds(seeds);
+        .seeds(seeds)
+        .with_variables(variable)?;
     builder = match data.clone().or(development_data) {
         Some(data) if !is_ephemeral => builder.storage(Wal::at(data)),
         _ => builder.storage(Memory),
@@ -154,25 +155,11 @@ fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>)
     Ok(advertised(variable, builder)?.of_variables(deployment, read_names.take()))
 }
 
-/// Warns of a name that contains an unexpanded variable or a comment. Release 0.1.1 accepted such names, so they are no
-/// errors.
-pub(super) fn warn_of_template_leftovers(cluster_id: &str, node_name: &str) {
-    for (variable, value) in [(CLUSTER.name, cluster_id), (NAME.name, node_name)] {
-        if let Some(problem) = values::template_leftover(value) {
-            log!(
-                WARN,
-                node = node_name,
-                "{variable} {value:?} counts as it stands, although {problem}: check its value"
-            );
-        }
+/// Warns of a node name that contains an unexpanded variable or a comment. The bootstrap refuses equal names anyway.
+pub(super) fn warn_of_template_leftover(node: &str) {
+    if let Some(problem) = values::template_leftover(node) {
+        log!(WARN, node, "{NAME} {node:?} counts as it stands, although {problem}: check its value");
     }
-}
-
-/// Whether a variable asks for backups. A backup key alone counts, too, because the variable of the target may be
-/// misspelled.
-pub(super) fn wants_backups(variable: impl Fn(&'static str) -> Option<String>) -> bool {
-    let mut values = [BACKUP, "SLIMCLUSTER_BACKUP_KEY", "SLIMCLUSTER_BACKUP_KEY_FILE"].into_iter().filter_map(variable);
-    values.any(|text| !values::clean(&text).is_empty())
 }
 
 impl IpTransport {

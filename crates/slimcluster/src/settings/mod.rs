@@ -30,6 +30,7 @@ mod naming;
 mod node;
 pub(crate) mod request_timeout;
 pub(crate) mod serialization;
+mod slips;
 mod timing;
 pub(crate) mod values;
 mod variable;

@@ -1,5 +1,6 @@
 //! The settings of one node, with their defaults. [`ClusterBuilder`](crate::ClusterBuilder) explains each of them.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,17 +31,19 @@ pub(crate) struct Settings {
     pub meta: Meta,
     /// The value of `SLIMCLUSTER_HTTP`.
     pub http: Option<String>,
+    /// The value of `SLIMCLUSTER_OPS`.
+    pub ops: Option<SocketAddr>,
     /// An operator has said that the advertised HTTP address leads to that server, although its port may differ.
     pub is_http_mapped: bool,
     /// For this long after the begin of a stop, the node is not ready, but its servers take requests.
     pub stop_delay: Duration,
     /// How long a requested stop waits for running jobs before it begins.
     pub job_grace_period: Duration,
-    /// A variable asks for backups, but the program has no extension that reads it.
+    /// A variable has a backup key, but the program has no extension that reads it.
     pub lacks_backups: bool,
     /// The cluster keys. The first one encrypts, and all are accepted.
     pub ring: Keyring,
-    /// Whether clients on this host need the API token, too. `None` if the user has not decided it.
+    /// Only `Some(false)` lets any client in without an API token. `Some(true)` also demands a cluster key.
     pub requires_token: Option<bool>,
     pub allow_insecure: bool,
     pub serialization: Serialization,
@@ -48,6 +51,7 @@ pub(crate) struct Settings {
     pub consensus: Option<Raft>,
     pub seeds: Seeds,
     pub are_seeds_complete: bool,
+    pub ignores_silent_seeds: bool,
     pub request_timeout: RequestTimeout,
     pub memory_limit: Option<u64>,
     pub sql_cache: Option<u64>,
@@ -77,6 +81,7 @@ impl Settings {
             advertise: None,
             meta: Meta::default(),
             http: None,
+            ops: None,
             lacks_backups: false,
             ring: Keyring::plaintext(),
             requires_token: None,
@@ -88,8 +93,8 @@ impl Settings {
             membership: Membership::Swim(Swim::lan()),
             consensus: None,
             seeds: Seeds::new([] as [String; 0]),
-            // The name of a headless service resolves to all its pods.
-            are_seeds_complete: std::env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty()),
+            are_seeds_complete: false,
+            ignores_silent_seeds: false,
             request_timeout: RequestTimeout::Fixed(REQUEST_TIMEOUT_DEFAULT),
             memory_limit: None,
             sql_cache: None,
@@ -110,13 +115,6 @@ impl Settings {
 
     pub fn has_key(&self) -> bool {
         self.ring.keys().next().is_some()
-    }
-
-    /// The warning for a node that serves `/v1`. Either explicit value of `require_token` ends it.
-    pub fn proxy_warning(&self) -> Option<&'static str> {
-        let warning = "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
-                       SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy";
-        if self.has_key() && self.requires_token.is_none() { Some(warning) } else { None }
     }
 
     /// The name of the key with which this node encrypts.

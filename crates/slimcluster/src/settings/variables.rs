@@ -40,8 +40,11 @@ variables! {
     /// The addresses that this node contacts to find its cluster. Host names are resolved again at every attempt. The
     /// list may include this node's own address.
     SEEDS: String = "SLIMCLUSTER_SEEDS", values::text;
-    /// Promises that the seeds always resolve to all running nodes; on by default only in Kubernetes.
+    /// Promises that the seeds always resolve to all running nodes.
     SEEDS_COMPLETE: bool = "SLIMCLUSTER_SEEDS_COMPLETE", values::flag;
+    /// Lets empty nodes bootstrap a cluster although a seed's address is silent. If a cluster runs there, this makes a
+    /// second one.
+    IGNORE_SILENT_SEEDS: bool = "SLIMCLUSTER_IGNORE_SILENT_SEEDS", values::flag;
     /// The names of the nodes that form the cluster. All other nodes only join it.
     INITIAL_NAMES: String = "SLIMCLUSTER_INITIAL_NAMES", values::text;
     /// With `false`, the node never returns with its disk, so it gives its vote away before it stops.
@@ -59,6 +62,8 @@ variables! {
     ADVERTISE: String = "SLIMCLUSTER_ADVERTISE", values::text;
     /// The address on which this node's HTTP server listens.
     HTTP: SocketAddr = "SLIMCLUSTER_HTTP", values::address;
+    /// The address of a separate port for the health checks, the status and the metrics, which need no API token there.
+    OPS: SocketAddr = "SLIMCLUSTER_OPS", values::address;
     /// The `HOST:PORT` at which other nodes reach this node's HTTP server, if the host maps its ports.
     ADVERTISE_HTTP: String = "SLIMCLUSTER_ADVERTISE_HTTP", values::text;
     /// At a stop, `/readyz` fails for this time, such as 2s, before the HTTP port closes.
@@ -69,8 +74,8 @@ variables! {
     KEY: String = "SLIMCLUSTER_KEY", values::text;
     /// A file that contains the cluster key.
     KEY_FILE: PathBuf = "SLIMCLUSTER_KEY_FILE", |text| values::path(text);
-    /// Requires the API token from HTTP clients on this host, too. Set it if a proxy or a sidecar runs on this host,
-    /// because remote clients can then look local.
+    /// With `false`, the status and the metrics are open to all, and HTTP clients on this host need no API token for
+    /// the data. A proxy on this host can look like such a client, so it is unsafe behind one.
     REQUIRE_TOKEN: bool = "SLIMCLUSTER_REQUIRE_TOKEN", values::flag;
     /// The encoding of messages between the nodes.
     SERIALIZATION: String = "SLIMCLUSTER_SERIALIZATION", |text| values::word(text, &["protobuf", "json"]);
@@ -108,8 +113,17 @@ variables! {
 }
 
 /// These count for every node of the process, also for one that the program describes with the builder.
-pub(super) const OF_PROCESS: [&str; 7] =
-    [BUILD.name, KEY.name, KEY_FILE.name, MEMORY_LIMIT.name, REQUIRE_TOKEN.name, SQL_CACHE.name, ZONE.name];
+pub(super) const OF_PROCESS: [&str; 9] = [
+    BUILD.name,
+    IGNORE_SILENT_SEEDS.name,
+    KEY.name,
+    KEY_FILE.name,
+    MEMORY_LIMIT.name,
+    OPS.name,
+    REQUIRE_TOKEN.name,
+    SQL_CACHE.name,
+    ZONE.name,
+];
 
 /// The requests under way need the rest of the five seconds that a server has for its stop.
 const STOP_DELAY_MAX: Duration = Duration::from_secs(4);

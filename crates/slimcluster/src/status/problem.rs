@@ -197,7 +197,7 @@ kinds! {
     /// This node refuses writes to a database, because it is slow and would hold up those of the other nodes.
     SlowWriter = "slow_writer", stops_writes: true, grace: Some(5), cause: Some(Cause::CannotServe) =>
         "Send the writes to another node. This one takes them again when it is quick";
-    /// A variable has a place or a key for backups, but the program makes none.
+    /// A variable has a key for backups, but the program makes none.
     NoBackups = "no_backups", stops_writes: false, grace: Some(0), cause: None =>
         "Check SLIMCLUSTER_BACKUP, and start the node with `slimcluster_backup::start(builder).await?`";
     /// A kind that an extension declares. [`Problem::name`] and [`Problem::remedy`] describe it.

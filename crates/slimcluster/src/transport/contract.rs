@@ -121,6 +121,9 @@ pub trait StreamListener: Send + Sync {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Box<dyn Stream>, SocketAddr)>>;
 
     /// Connects to another node. The driver drops the future to cancel the attempt.
+    ///
+    /// Fail with [`io::ErrorKind::ConnectionRefused`] if the host says that no node listens there. Otherwise the
+    /// address counts as silent, and empty nodes that have it as a seed bootstrap no cluster.
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 }
 

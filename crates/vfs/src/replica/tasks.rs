@@ -24,7 +24,7 @@ pub(super) fn show(replica: &Arc<Replica>) -> ShownTable {
     let of_rows = Arc::clone(replica);
     let rows = move || vec![(of_rows.name().to_owned(), metrics::row(&of_rows))];
     let shown = replica.cluster().show_table(metrics::table(), rows);
-    shown.with_actions(move |action| shell::answer(Arc::clone(&shells), action))
+    shown.with_read_only_actions(&["read"]).with_actions(move |action| shell::answer(Arc::clone(&shells), action))
 }
 
 /// Runs the tasks, and keeps the replica and its row in the metrics alive, until the node has stopped.

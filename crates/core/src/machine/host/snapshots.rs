@@ -226,7 +226,7 @@ impl Host {
             // A machine that panicked may be half changed. No other node may get such a state.
             return Err(MachineError::Panicked(reason.clone()));
         }
-        snapshot::write(out, &self.replicated, &self.sources())
+        snapshot::write(out, &self.replicated, &self.sources()).map(drop)
     }
 
     /// Where the state of each machine is now. Machines without a command have no state.

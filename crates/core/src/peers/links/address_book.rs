@@ -18,7 +18,7 @@ const PAUSE_AFTER_WRONG_PEER: Duration = Duration::from_secs(10);
 const CONTACTS_MAX: usize = 4_096;
 /// The most *listed* addresses: those from seeds, discovery or a static list, which this node dials to find unknown
 /// nodes.
-const ADDRESSES_MAX: usize = 256;
+pub(crate) const ADDRESSES_MAX: usize = 256;
 /// An address that failed this many times in a row, over several seconds, may be replaced by a new one.
 pub(super) const FAILURES_UNTIL_UNREACHABLE: u32 = 8;
 
@@ -61,6 +61,8 @@ pub(super) struct AddressBook {
     pub(super) targets: VecSet<NodeId>,
     /// The listed addresses, and the node that greeted there. A node may have several addresses, but only one link.
     pub(super) addresses: VecMap<SocketAddr, Option<NodeId>>,
+    /// The listed addresses whose last dial was answered, but gave no link: by a refusal, or by a foreign process.
+    declined: VecSet<SocketAddr>,
     attempts: VecMap<Target, DialBackoff>,
 }
 
@@ -72,6 +74,7 @@ impl AddressBook {
             reported: VecMap::new(),
             targets: VecSet::new(),
             addresses: VecMap::new(),
+            declined: VecSet::new(),
             attempts: VecMap::new(),
         }
     }
@@ -133,11 +136,28 @@ impl AddressBook {
                     .copied()
                     .find(|address| self.attempts.get(&Target::Address(*address)).is_some_and(is_unreachable));
                 let Some(unreachable) = unreachable else { return };
-                self.addresses.remove(&unreachable);
-                self.attempts.remove(&Target::Address(unreachable));
+                self.retain_addresses(|address| *address != unreachable);
             }
             self.addresses.insert(address, None);
             self.attempts.insert(Target::Address(address), DialBackoff::first(now));
+        }
+    }
+
+    pub(super) fn retain_addresses(&mut self, is_kept: impl Fn(&SocketAddr) -> bool) {
+        self.addresses.retain(|address, _| is_kept(address));
+        self.declined.retain(&is_kept);
+        self.attempts.retain(|target, _| !matches!(target, Target::Address(address) if !is_kept(address)));
+    }
+
+    pub(super) fn has_declined(&self, address: SocketAddr) -> bool {
+        self.declined.contains(&address)
+    }
+
+    pub(super) fn set_declined(&mut self, address: SocketAddr, has_declined: bool) {
+        if has_declined && self.addresses.contains_key(&address) {
+            self.declined.insert(address);
+        } else {
+            self.declined.remove(&address);
         }
     }
 

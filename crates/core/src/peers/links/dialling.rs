@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use super::address_book::{Contact, FAILURES_UNTIL_UNREACHABLE, Target};
 use super::table::{Link, LinkEvent, LinkState, Links};
-use crate::io::{Lane, LinkId, Output};
+use crate::io::{Lane, LinkEnd, LinkId, Output};
 use crate::peers::echoes::EchoAction;
 use crate::peers::message::{Hello, PeerMessage};
 use crate::situations::{Situation, sometimes};
@@ -39,6 +39,18 @@ impl Links {
         self.book.add_addresses(now, addresses);
     }
 
+    pub(crate) fn retain_addresses(&mut self, is_kept: impl Fn(&SocketAddr) -> bool) {
+        self.book.retain_addresses(is_kept);
+    }
+
+    /// Whether this node has a link to the node at `address`, or knows from its last dial that it will get none.
+    pub(crate) fn has_answered(&self, address: SocketAddr) -> bool {
+        let leads_there = |link: &Link| matches!(link.state, LinkState::Outbound { to, .. } if to == address);
+        self.book.has_declined(address)
+            || self.book.addresses.get(&address).is_some_and(|owner| owner.is_some_and(|owner| self.is_up(owner)))
+            || self.links.values().any(leads_there)
+    }
+
     /// Makes the longest pause before this peer is dialled again.
     pub(crate) fn back_off(&mut self, now: Instant, peer: NodeId) {
         // The count is one above the limit, so that `dial` does not report the peer as unreachable.
@@ -63,6 +75,7 @@ impl Links {
         for id in late {
             sometimes(Situation::ProofLate);
             self.count_drop("a link on which the peer did not prove itself in time");
+            self.note_outcome_of_dial(id, false);
             self.pause_after_failure(now, id);
             self.close(id);
         }
@@ -195,12 +208,20 @@ impl Links {
         self.send_on(link, Lane::Control, &first);
     }
 
-    pub(crate) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
+    pub(crate) fn handle_disconnected(&mut self, now: Instant, link: LinkId, end: LinkEnd) {
+        self.note_outcome_of_dial(link, end != LinkEnd::Failed);
         self.pause_after_failure(now, link);
         if let Some(target) = self.target_of(link) {
-            self.book.set_port_closed(target, is_refused);
+            self.book.set_port_closed(target, end == LinkEnd::Refused);
         }
         self.forget(link);
+    }
+
+    /// Does nothing unless `link` is still being dialled.
+    pub(super) fn note_outcome_of_dial(&mut self, link: LinkId, has_declined: bool) {
+        if let Some(&Link { state: LinkState::Dialling { to, .. }, .. }) = self.links.get(&link) {
+            self.book.set_declined(to, has_declined);
+        }
     }
 
     fn target_of(&self, link: LinkId) -> Option<Target> {

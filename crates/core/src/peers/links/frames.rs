@@ -60,6 +60,7 @@ impl Links {
             }
             Err(error) => {
                 self.count_drop(&error.to_string());
+                self.note_outcome_of_dial(link, true);
                 self.pause_after_failure(now, link);
                 self.close(link);
                 return None;

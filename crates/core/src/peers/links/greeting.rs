@@ -94,6 +94,7 @@ impl Links {
     pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format_needed: u32) {
         if let Err(rejection) = check_greeting(&hello, own, format_needed) {
             self.report_rejection(rejection, &hello, own);
+            self.note_outcome_of_dial(link, true);
             self.pause_after_wrong_peer(now, link);
             self.close(link);
             return;
@@ -102,6 +103,7 @@ impl Links {
             return;
         };
         let to = *to;
+        self.book.set_declined(to, false);
         let is_other_node = expected.is_some_and(|expected| expected != hello.from);
         // If this is a listed address, such as a seed, note its node. It is not dialled while that node has a link.
         if let Some(owner) = self.book.addresses.get_mut(&to) {
@@ -137,9 +139,11 @@ impl Links {
     }
 
     pub(super) fn on_refused(&mut self, now: Instant, link: LinkId, refusal: &Refusal) {
-        if let Some(Link { state: LinkState::Dialling { to, .. }, .. }) = self.links.get(&link) {
+        if let Some(&Link { state: LinkState::Dialling { to, expected, .. }, .. }) = self.links.get(&link) {
             let text = format!("{to} (cluster {:?}) refuses this node: {}", refusal.cluster_id, refusal.reason);
             self.warn(Subject::Refused, text);
+            // A node that is only not the expected one has not said whether it has a cluster.
+            self.book.set_declined(to, expected.is_none());
         }
         self.pause_after_wrong_peer(now, link);
         self.close(link);

@@ -21,6 +21,6 @@ mod greeting;
 mod limits;
 mod table;
 
-pub(crate) use address_book::Contact;
+pub(crate) use address_book::{ADDRESSES_MAX, Contact};
 pub(crate) use frames::Sender;
 pub(crate) use table::{LinkEvent, Links, WINDOW_BYTES};

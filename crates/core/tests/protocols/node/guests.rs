@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::support::{Host, SECOND, hello};
-use slimcluster_core::io::{Event, Input, LinkId};
+use slimcluster_core::io::{Event, Input, LinkEnd, LinkId};
 use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::storage::Phase;
 use slimcluster_core::{Generation, NodeId, Nonce};
@@ -22,7 +22,7 @@ fn dials(host: &mut Host) -> usize {
         host.turn([]);
         for (link, to) in std::mem::take(&mut host.dialled) {
             dials += usize::from(to == guest(1).address);
-            host.turn([Input::Disconnected { link, reason: "refused".to_owned(), is_refused: true }]);
+            host.turn([Input::Disconnected { link, reason: "refused".to_owned(), end: LinkEnd::Refused }]);
         }
         host.now += Duration::from_millis(50);
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::io::{self, Event, LinkId, RequestId, Stage};
+use slimcluster_core::io::{self, Event, LinkEnd, LinkId, RequestId, Stage};
 use slimcluster_core::node::Membership;
 use slimcluster_core::peers::message::{Hello, Kind, PeerMessage};
 use slimcluster_core::peers::topics::{BYTES_MAX, Input, Output, Unanswered};
@@ -72,7 +72,7 @@ fn a_new_link_does_not_carry_the_rest_of_a_message() {
     let link = host.dialled.last().unwrap().0;
     host.turn([io::Input::Connected(link)]);
     let bytes = encode_peer_message(Codec::Protobuf, &PeerMessage::Welcome(Box::new(hello()))).remove(0);
-    let lost = |link| io::Input::Disconnected { link, reason: String::new(), is_refused: false };
+    let lost = |link| io::Input::Disconnected { link, reason: String::new(), end: LinkEnd::Failed };
     host.turn([lost(inbound), lost(outbound), io::Input::Frame { link, bytes }]);
     assert_eq!(finished(&host), [Kind::Gap]);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::bootstrap::BootstrapOptions;
-use slimcluster_core::io::{Event, Input, LinkId, Meta, Output, RequestId};
+use slimcluster_core::io::{Event, Input, LinkEnd, LinkId, Meta, Output, RequestId};
 use slimcluster_core::machine::Applied;
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, peers::topics};
 use slimcluster_core::peers::message::{Hello, PeerMessage};
@@ -161,7 +161,7 @@ impl Host {
 
     pub fn hang_up(&mut self, link: LinkId) {
         self.open.remove(&link);
-        self.turn([Input::Disconnected { link, reason: "closed by peer".to_owned(), is_refused: false }]);
+        self.turn([Input::Disconnected { link, reason: "closed by peer".to_owned(), end: LinkEnd::Closed }]);
     }
 
     pub fn settle(&mut self) {
@@ -218,7 +218,7 @@ impl Host {
                 if let Some(older) = older {
                     self.open.remove(&older);
                     let closed =
-                        Input::Disconnected { link: older, reason: "closed by peer".to_owned(), is_refused: false };
+                        Input::Disconnected { link: older, reason: "closed by peer".to_owned(), end: LinkEnd::Closed };
                     turn(&mut self.node, self.now, [closed]);
                 }
                 self.say(link, &welcome);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use slimcluster_core::io::{Input, LinkId};
+use slimcluster_core::io::{Input, LinkEnd, LinkId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 
@@ -63,7 +63,12 @@ impl Arrival {
             Arrival::Accepted(link, from) => Input::Accepted { link, from },
             Arrival::Frame(link, bytes) => Input::Frame { link, bytes },
             Arrival::Disconnected(link, reason) => {
-                Input::Disconnected { link, reason: reason.to_owned(), is_refused: reason == REFUSED }
+                let end = match reason {
+                    REFUSED => LinkEnd::Refused,
+                    "reset by peer" | "closed by peer" => LinkEnd::Closed,
+                    _ => LinkEnd::Failed,
+                };
+                Input::Disconnected { link, reason: reason.to_owned(), end }
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The keys of a place: the gate that a process gets, and the input that passes it.
 
-use slimcluster_core::io::{Input, Lane};
+use slimcluster_core::io::{Input, Lane, LinkEnd};
 use slimcluster_seal::{KeyError, Keyring};
 
 use super::gate::{Gate, Passage};
@@ -56,7 +56,7 @@ impl<S: Scenario> Cluster<S> {
                     self.network.close(self.now, endpoint, link);
                     self.deliver(
                         endpoint,
-                        Input::Disconnected { link, reason: reason.text().to_owned(), is_refused: false },
+                        Input::Disconnected { link, reason: reason.text().to_owned(), end: LinkEnd::Closed },
                     );
                 }
             }

@@ -43,6 +43,11 @@ pub enum Mishap {
     PartialDns,
     /// Empty nodes start at the addresses of former seeds.
     RebuiltSeeds,
+    /// Empty nodes start while the hosts of their cluster are silent. Or a cluster in memory forms again without a lost
+    /// learner.
+    SilentSeeds,
+    /// The backup target of new nodes answers late, and at another time for each.
+    LateTarget,
     /// A [random operator](crate::special::operator) takes the steps of the plan.
     Operator,
 }
@@ -60,9 +65,15 @@ impl Mishap {
         Mishap::LatentDamage,
         Mishap::WrongDate,
     ];
-    /// `platform` has the scripts of this profile.
-    pub const PLATFORM: &'static [Mishap] =
-        &[Mishap::Deployments, Mishap::Deployments, Mishap::PartialDns, Mishap::RebuiltSeeds];
+    /// `platform` and `first_starts` have the scripts of this profile.
+    pub const PLATFORM: &'static [Mishap] = &[
+        Mishap::Deployments,
+        Mishap::Deployments,
+        Mishap::PartialDns,
+        Mishap::RebuiltSeeds,
+        Mishap::SilentSeeds,
+        Mishap::LateTarget,
+    ];
     /// These have a profile of their own. `slowness` has their scripts.
     pub const SLOW: &'static [Mishap] =
         &[Mishap::SlowNode, Mishap::SlowCluster, Mishap::SlowLeaders, Mishap::SilentLinks, Mishap::SlowEpisodes];

@@ -6,9 +6,10 @@
 //!
 //! Reading order: `mishap` (the list), `goals` (what a script can wait for), `operator` (recovery and backups), `play`
 //! and `hidden` (the scripts), `stopwatch` (times requests), `slowness` and `episodes` (the scripts of slow worlds),
-//! `platform` (those with new names).
+//! `platform` (those with new names), `first_starts` (those in which empty nodes must wait).
 
 mod episodes;
+mod first_starts;
 mod goals;
 mod hidden;
 pub(crate) mod mishap;

@@ -38,6 +38,9 @@ impl Simulation for Fleet {
             Mishap::Deployments => self.deployments(nodes),
             Mishap::PartialDns => self.partial_dns(),
             Mishap::RebuiltSeeds => self.rebuilt_seeds(),
+            Mishap::SilentSeeds if self.rng.chance(1, 3) => self.lost_learner(nodes.max(3)),
+            Mishap::SilentSeeds => self.silent_seeds(nodes),
+            Mishap::LateTarget => self.late_target(nodes),
             Mishap::SlowEpisodes => self.slow_episodes(),
             Mishap::Operator => operate(self),
         }

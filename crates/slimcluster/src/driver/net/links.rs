@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use slimcluster_core::io::{Input, Lane, LinkId};
+use slimcluster_core::io::{Input, Lane, LinkEnd, LinkId};
 use slimcluster_core::wire::{FRAME_BYTES_MAX, LENGTH_BYTES, put_frame, take_frame};
 use slimcluster_seal::{Opener, Purpose, Refused, Sealer};
 use tokio::io::{AsyncReadExt, AsyncWrite as _, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -75,20 +75,21 @@ impl Links {
             let lanes = Rc::clone(&lanes);
             let encryption = Rc::clone(&self.encryption);
             async move {
-                let begin = async { encryption.handshake_as_dialler(dial.await?, to, Purpose::Link).await };
-                let begun = timeout(CONNECT_TIMEOUT, begin).await;
-                // A refusal, unlike a timeout, tells the core that no process listens at this address.
-                let is_refused = matches!(&begun, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
-                let reason = match begun {
+                let begin = async {
+                    let stream = dial.await.map_err(|error| (end_of_dial(&error), error))?;
+                    let established = encryption.handshake_as_dialler(stream, to, Purpose::Link).await;
+                    established.map_err(|error| (LinkEnd::Closed, error))
+                };
+                let (end, reason) = match timeout(CONNECT_TIMEOUT, begin).await {
                     Ok(Ok(established)) => {
                         lanes.connected.set(true);
                         arrivals.push(Input::Connected(link));
-                        serve(established, link, &lanes, &encryption, &arrivals).await
+                        (LinkEnd::Closed, serve(established, link, &lanes, &encryption, &arrivals).await)
                     }
-                    Ok(Err(error)) => format!("{to} cannot be reached: {error}"),
-                    Err(_) => format!("{to} did not answer within {CONNECT_TIMEOUT:?}"),
+                    Ok(Err((end, error))) => (end, format!("{to} cannot be reached: {error}")),
+                    Err(_) => (LinkEnd::Failed, format!("{to} did not answer within {CONNECT_TIMEOUT:?}")),
                 };
-                arrivals.push_ended(link, reason, is_refused);
+                arrivals.push_ended(link, reason, end);
             }
         });
         self.links.insert(link, Link { lanes, task });
@@ -123,8 +124,7 @@ impl Links {
                     }
                     Err(error) => error.to_string(),
                 };
-                // Only a dial can be refused, so `is_refused` is false for an accepted link.
-                arrivals.push_ended(link, reason, false);
+                arrivals.push_ended(link, reason, LinkEnd::Closed);
             }
         });
         self.links.insert(link, Link { lanes, task });
@@ -148,7 +148,7 @@ impl Links {
     fn fail(&mut self, id: LinkId, reason: String) {
         if let Some(link) = self.links.remove(&id) {
             link.task.abort();
-            self.arrivals.push(Input::Disconnected { link: id, reason, is_refused: false });
+            self.arrivals.push(Input::Disconnected { link: id, reason, end: LinkEnd::Failed });
         }
     }
 
@@ -187,6 +187,15 @@ impl Links {
             // The wait fails only if the task was cancelled.
             let _ = task.await;
         }
+    }
+}
+
+/// Only an answer of the dialled host tells the core anything about the address. A missing route is none.
+fn end_of_dial(error: &io::Error) -> LinkEnd {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => LinkEnd::Refused,
+        io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionAborted => LinkEnd::Closed,
+        _ => LinkEnd::Failed,
     }
 }
 

@@ -87,11 +87,11 @@ impl Network {
                 let link = self.links.accept(stream, from);
                 node.handle(Input::Accepted { link, from });
             }
-            Arrival::Ended(link, reason, is_refused) => {
+            Arrival::Ended(link, reason, end) => {
                 // False if the core has closed the link itself, and so needs no report.
                 if self.links.ended(link) {
                     log!(DEBUG, "connection {} ended: {reason}", link.0);
-                    node.handle(Input::Disconnected { link, reason, is_refused });
+                    node.handle(Input::Disconnected { link, reason, end });
                 }
             }
         }

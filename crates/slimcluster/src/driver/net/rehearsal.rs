@@ -44,8 +44,6 @@ pub struct Rehearsal {
     /// The group with its interfaces, and whether the node would hear itself there.
     pub multicast: Option<(String, io::Result<()>)>,
     pub seeds: Vec<Seed>,
-    /// The node would log this if it served `/v1`.
-    pub proxy_warning: Option<&'static str>,
 }
 
 /// A seed, and those of its addresses to which the node could send.
@@ -77,18 +75,9 @@ fn take_steps(builder: ClusterBuilder) -> BoxFuture<'static, Result<Rehearsal, S
         }
         let bound = endpoint.map(|endpoint| endpoint.address).map_err(|error| naming.reword(error));
         let seeds = seeds(settings.seeds.addresses(), bound.as_ref().ok().copied()).await;
-        let proxy_warning = settings.proxy_warning();
         // If the variable has spaces or quotes around the id, the node also accepts data for the id without them.
         let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.trimmed_cluster_id).collect();
-        Ok(Rehearsal {
-            cluster_ids,
-            memory: memory(settings.memory_limit),
-            bound,
-            advertised,
-            multicast,
-            seeds,
-            proxy_warning,
-        })
+        Ok(Rehearsal { cluster_ids, memory: memory(settings.memory_limit), bound, advertised, multicast, seeds })
     })
 }
 

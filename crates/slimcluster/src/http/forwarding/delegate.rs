@@ -189,7 +189,9 @@ impl Delegate {
         }
         // No node has forwarded this request, so any forwarding headers come from the client and must not be trusted.
         headers::strip_internal(request.headers_mut());
-        let Some(key) = (self.shared.key_of)(&request) else {
+        let key = (self.shared.key_of)(&request);
+        let Some(key) = key.filter(|_| !self.cluster().is_some_and(|it| it.is_authenticated_for_library(&request)))
+        else {
             // The layer does not select this request, so it runs here. No node has forwarded it, so it needs no echo.
             return Decision::Handle(request, HandlerContext::default(), None);
         };

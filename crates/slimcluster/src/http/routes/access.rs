@@ -1,54 +1,83 @@
-//! Authorization for the routes under `/admin` and `/v1`.
+//! Authorization for the routes that show or change data.
 //!
-//! * Without a cluster key, there is no API token, and only clients on this host have access.
-//! * With a cluster key, a client needs the API token. Only *direct* clients on this host, whose requests show no sign
-//!   of a proxy, may use `/v1` without it.
+//! An address proves nothing, because a proxy on this host looks like a local client. So a request needs an API token
+//! of the route's scope, and a node without a cluster key refuses. There are two exceptions:
 //!
-//! A proxy on the same host connects from a loopback address, as a local client does. So a node can only guess which of
-//! the two it has, and `require_token` turns the guess off.
+//! * The status and the metrics are open on the ops port.
+//! * With `require_token(false)`, they are open on every port, and clients on this host need no token for `/v1`.
+//!   Without a cluster key, they need none for `/admin` either.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use axum::Router;
-use axum::extract::{ConnectInfo, Request};
+use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::Route;
 use axum::routing::future::RouteFuture;
 use futures_util::future::Either;
-use http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
-use http::uri::Authority;
-use http::{HeaderName, StatusCode, Version};
+use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::{Method, StatusCode};
+use slimcluster_seal::Scope;
 use tower::Service;
 use tower::layer::layer_fn;
 
+use super::local_clients::{header, is_direct, is_from_this_host};
+use super::ops_port::OnOpsPort;
+use crate::Cluster;
 use crate::http::answers;
-use crate::{Cluster, log};
+use crate::settings::variables::{KEY, OPS, REQUIRE_TOKEN};
 
-/// With one of these headers, the request comes from a proxy or another node.
-const FORWARDING_HEADERS: [&str; 4] = ["slimcluster-from", "forwarded", "x-forwarded-for", "via"];
-/// Prefixes of further headers that proxies and sidecars add.
-const PROXY_HEADER_PREFIXES: [&str; 8] =
-    ["x-forwarded-", "x-real-ip", "x-envoy-", "x-original-", "x-client-ip", "true-client-ip", "cf-connecting-", "l5d-"];
+/// A part of the path of each guarded route. The program may nest our routers under a prefix.
+const GUARDED_PATHS: [&str; 19] = [
+    "/admin/backup",
+    "/admin/compact",
+    "/admin/compare",
+    "/admin/convert",
+    "/admin/drain",
+    "/admin/remove",
+    "/admin/run",
+    "/admin/slimcluster",
+    "/admin/snapshot",
+    "/admin/transfer",
+    "/admin/voters",
+    "/cluster",
+    "/metrics",
+    "/v1/kv",
+    "/v1/leader",
+    "/v1/locks",
+    "/v1/members",
+    "/v1/queues",
+    "/v1/watch",
+];
 
-/// The callers that need the token, if the cluster has a key.
+/// A kind of route.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// For `/admin`: every caller needs the token.
-    Operators,
-    /// For `/v1`: direct clients on this host need no token, unless `require_token` is set.
+    /// The status and the metrics, which need the scope `monitor`.
+    Monitors,
+    /// `/v1`, where `GET` needs the scope `read`, and other methods need `admin`.
     Clients,
+    /// `/admin`, which needs the scope `admin`. That includes the backup, because it has the secrets of the cluster.
+    Operators,
+    /// Like `Operators`, but an action that only reads needs the scope `read`.
+    Actions,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Denial {
-    /// The cluster has no key, and the client is not on this host.
+    /// The cluster has no key, so it has no token.
+    NoKey,
+    /// The same, and the node would trust a client on this host.
     NotLocal,
-    NoToken,
+    NoToken(Scope),
     WrongToken,
+    NarrowToken {
+        has: Scope,
+        needs: Scope,
+    },
 }
 
 impl Cluster {
@@ -58,19 +87,13 @@ impl Cluster {
         routes.route_layer(layer_fn(move |route| AuthorizedRoute { cluster: cluster.clone(), access, route }))
     }
 
-    /// Warns once if a proxy in front of this node could let strangers in.
-    pub(super) fn warn_of_proxies(&self) {
-        let settings = self.shared().settings();
-        if let Some(warning) = settings.proxy_warning() {
-            self.tokens().warning_about_proxies.call_once(|| log!(WARN, node = settings.node_name, "{warning}"));
-        }
-    }
-
-    /// Without `/v1`, only the dashboard trusts local clients, and it only reads. So loopback needs no warning.
-    pub(crate) fn warn_of_proxies_at(&self, listens: IpAddr) {
-        if !listens.to_canonical().is_loopback() {
-            self.warn_of_proxies();
-        }
+    /// Whether the request brings an API token to a route of the library. Any node answers it, so it is never
+    /// forwarded: the way to another node may be unencrypted.
+    pub(in crate::http) fn is_authenticated_for_library(&self, request: &Request) -> bool {
+        let path = request.uri().path();
+        let is_within = |part: &&str| path.split(part).skip(1).any(|rest| rest.is_empty() || rest.starts_with('/'));
+        bearer(request).is_some_and(|given| self.tokens().scope_of(given).is_some())
+            && GUARDED_PATHS.iter().any(is_within)
     }
 }
 
@@ -102,97 +125,88 @@ impl Service<Request> for AuthorizedRoute {
 
 impl Access {
     pub fn check(self, cluster: &Cluster, request: &Request) -> Result<(), Denial> {
-        let trusts_this_host = self == Access::Clients && cluster.shared().settings().requires_token != Some(true);
-        check(&cluster.tokens().accepted, trusts_this_host, request)
+        let tokens = cluster.tokens();
+        let trusts_this_host = cluster.shared().settings().requires_token == Some(false);
+        let is_open = match self {
+            Access::Monitors => trusts_this_host || request.extensions().get::<OnOpsPort>().is_some(),
+            _ if tokens.is_empty() => trusts_this_host && is_from_this_host(request),
+            Access::Clients => trusts_this_host && is_direct(request),
+            Access::Operators | Access::Actions => false,
+        };
+        if is_open {
+            return Ok(());
+        }
+        if tokens.is_empty() {
+            return Err(if trusts_this_host { Denial::NotLocal } else { Denial::NoKey });
+        }
+        let needs = self.scope(cluster, request);
+        let has = tokens.scope_of(bearer(request).ok_or(Denial::NoToken(needs))?).ok_or(Denial::WrongToken)?;
+        if has >= needs { Ok(()) } else { Err(Denial::NarrowToken { has, needs }) }
+    }
+
+    fn scope(self, cluster: &Cluster, request: &Request) -> Scope {
+        let only_reads = match self {
+            Access::Monitors => return Scope::Monitor,
+            Access::Clients => matches!(*request.method(), Method::GET | Method::HEAD),
+            Access::Operators => false,
+            Access::Actions => {
+                let mut segments = request.uri().path().rsplit('/');
+                let (action, table) = (segments.next().unwrap_or_default(), segments.next().unwrap_or_default());
+                cluster.is_read_only_action(table, action)
+            }
+        };
+        if only_reads { Scope::Read } else { Scope::Admin }
     }
 }
 
-fn check(tokens: &[String], trusts_this_host: bool, request: &Request) -> Result<(), Denial> {
-    if tokens.is_empty() {
-        return if is_from_this_host(request) { Ok(()) } else { Err(Denial::NotLocal) };
-    }
-    if trusts_this_host && is_direct(request) {
-        return Ok(());
-    }
-    let credentials = header(request, &AUTHORIZATION).and_then(|text| text.split_once(' '));
-    // RFC 9110, 11.1 and 11.4: the case of the scheme does not count, and several spaces may follow it.
-    let (_, given) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).ok_or(Denial::NoToken)?;
-    if tokens.iter().any(|token| constant_time_eq(token, given.trim())) { Ok(()) } else { Err(Denial::WrongToken) }
-}
-
-/// Whether the request comes from this host, has none of the usual proxy headers, and was not sent by a page of another
-/// site in a browser.
-fn is_from_this_host(request: &Request) -> bool {
-    let host = header(request, &HOST).unwrap_or_default();
-    // Against DNS rebinding: the name of another site may resolve to this host. Such names have a dot.
-    let is_local_host_name =
-        host.is_empty() || host_of(request).is_some_and(|host| !host.contains('.') || host.parse::<IpAddr>().is_ok());
-    // Against cross-site request forgery: a browser names the page's site in `Origin`.
-    let is_same_origin =
-        header(request, &ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, from)| from == host));
-    let is_forwarded = FORWARDING_HEADERS.iter().any(|mark| request.headers().contains_key(*mark));
-    client_of(request).is_some_and(|client| client.is_loopback())
-        && is_local_host_name
-        && is_same_origin
-        && !is_forwarded
-}
-
-/// Whether nothing points to a proxy. Unless `require_token` is set, a `/v1` request skips authentication if all of
-/// these conditions hold:
-///
-/// * The client connects from `127.0.0.1` or `::1`, with HTTP/1.1.
-/// * The `Host` header is `localhost` or a loopback address.
-/// * The request has no typical proxy header, such as `Via`, `Forwarded`, `X-Real-IP` or any `X-Forwarded-*` header.
-/// * The request has no `Origin` header of another site.
-///
-/// These conditions only keep some proxies out. A bare `proxy_pass` of nginx 1.29.7 or later meets them all.
-fn is_direct(request: &Request) -> bool {
-    let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
-    let is_proxy_header = |name: &HeaderName| PROXY_HEADER_PREFIXES.iter().any(|mark| name.as_str().starts_with(mark));
-    is_from_this_host(request)
-        && client_of(request).is_some_and(|client| client == Ipv4Addr::LOCALHOST || client == Ipv6Addr::LOCALHOST)
-        && host_of(request)
-            .is_some_and(|host| host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local))
-        && request.version() == Version::HTTP_11
-        && !request.headers().keys().any(is_proxy_header)
-}
-
-fn client_of(request: &Request) -> Option<IpAddr> {
-    request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip().to_canonical())
-}
-
-fn host_of(request: &Request) -> Option<String> {
-    Some(header(request, &HOST)?.parse::<Authority>().ok()?.host().trim_matches(['[', ']']).to_owned())
-}
-
-fn header<'a>(request: &'a Request, name: &HeaderName) -> Option<&'a str> {
-    request.headers().get(name)?.to_str().ok()
-}
-
-/// Compares in constant time, so that an attacker cannot guess a token digit by digit.
-fn constant_time_eq(token: &str, given: &str) -> bool {
-    let differences = token.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
-    token.len() == given.len() && std::hint::black_box(differences) == 0
+/// RFC 9110, 11.1 and 11.4: the case of the scheme does not count, and several spaces may follow it.
+fn bearer(request: &Request) -> Option<&str> {
+    let (scheme, given) = header(request, &AUTHORIZATION)?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| given.trim())
 }
 
 impl IntoResponse for Denial {
     fn into_response(self) -> Response {
-        let (challenge, problem) = match self {
-            Denial::NotLocal => {
-                let reason = "without a key, only clients on the host of this node may do this, by 127.0.0.1 or \
-                              localhost: set SLIMCLUSTER_KEY";
-                return answers::text(StatusCode::FORBIDDEN, reason);
+        let printed = |scope: Scope| match scope {
+            Scope::Admin => "`slimcluster token` prints the token".to_owned(),
+            _ => format!("`slimcluster token --scope {}` prints the token", scope.name()),
+        };
+        // RFC 6750, 3.1.
+        let (status, error, text) = match self {
+            Denial::NoKey => {
+                let text = format_args!(
+                    "this needs an API token, which is derived from the cluster key: set {KEY} to the output of \
+                     `slimcluster key`. If no proxy runs on this host, {REQUIRE_TOKEN}=false lets its clients in"
+                );
+                return answers::text(StatusCode::FORBIDDEN, text);
             }
-            // RFC 6750, 3.
-            Denial::NoToken => (r#"Bearer realm="slimcluster""#, "this needs the header `Authorization: Bearer TOKEN`"),
+            Denial::NotLocal => {
+                let text = format_args!(
+                    "without a key, only clients on the host of this node may do this, by 127.0.0.1 or localhost: set \
+                     {KEY}"
+                );
+                return answers::text(StatusCode::FORBIDDEN, text);
+            }
+            Denial::NoToken(needs) => {
+                let mut text = format!("this needs the header `Authorization: Bearer TOKEN`; {}", printed(needs));
+                if needs == Scope::Monitor {
+                    text += &format!(". The port of {OPS} needs none for this");
+                }
+                (StatusCode::UNAUTHORIZED, "", text)
+            }
             Denial::WrongToken => (
-                r#"Bearer realm="slimcluster", error="invalid_token""#,
-                "this token does not belong to the key of the cluster",
+                StatusCode::UNAUTHORIZED,
+                r#", error="invalid_token""#,
+                format!("this token does not belong to the key of the cluster; {}", printed(Scope::Admin)),
+            ),
+            Denial::NarrowToken { has, needs } => (
+                StatusCode::FORBIDDEN,
+                r#", error="insufficient_scope""#,
+                format!("this token has the scope {}, and this needs {}; {}", has.name(), needs.name(), printed(needs)),
             ),
         };
-        let text =
-            answers::text(StatusCode::UNAUTHORIZED, format_args!("{problem}; `slimcluster token` prints the token"));
-        ([(WWW_AUTHENTICATE, challenge)], text).into_response()
+        let challenge = format!(r#"Bearer realm="slimcluster"{error}"#);
+        ([(WWW_AUTHENTICATE, challenge)], answers::text(status, text)).into_response()
     }
 }
 
@@ -202,55 +216,26 @@ mod tests {
 
     use super::*;
 
-    fn request(client: &str, version: Version, headers: &[(&'static str, &str)]) -> Request {
-        let info = ConnectInfo(SocketAddr::new(client.parse().unwrap(), 1));
-        let mut request = Request::builder().version(version).extension(info).body(Body::empty()).unwrap();
-        for (name, value) in [("host", "127.0.0.1:8081")].iter().chain(headers) {
-            request.headers_mut().insert(*name, value.parse().unwrap());
-        }
-        request
-    }
-
-    fn local(headers: &[(&'static str, &str)]) -> Request {
-        request("127.0.0.1", Version::HTTP_11, headers)
-    }
-
-    #[test]
-    fn without_a_key_only_this_host_has_access() {
-        let check = |request| check(&[], false, &request);
-        assert_eq!(check(request("127.0.0.6", Version::HTTP_10, &[("host", "shop")])), Ok(()));
-        assert_eq!(check(request("10.0.0.1", Version::HTTP_11, &[])), Err(Denial::NotLocal));
-        // A page of another site may be open in a browser on this host.
-        let foreign = [("origin", "http://evil.example"), ("host", "evil.example")];
-        for header in FORWARDING_HEADERS.map(|mark| (mark, "somebody")).into_iter().chain(foreign) {
-            assert_eq!(check(local(&[header])), Err(Denial::NotLocal), "{header:?}");
-        }
-    }
-
-    #[test]
-    fn with_a_key_only_a_direct_client_needs_no_token() {
-        let tokens = ["t".to_owned()];
-        for (client, host) in [("127.0.0.1", "LocalHost"), ("::1", "[::1]:1"), ("::ffff:127.0.0.1", "0.0.0.0:1")] {
-            let direct = request(client, Version::HTTP_11, &[("host", host), ("x-request-id", "1")]);
-            assert_eq!((check(&tokens, true, &direct), check(&tokens, false, &direct)), (Ok(()), Err(Denial::NoToken)));
-        }
-        let hosts = ["shop", "10.0.0.1:8081", "localhost.example.org", ""].map(|host| local(&[("host", host)]));
-        let marks = ["via", "x-forwarded-proto", "x-real-ip", "x-envoy-internal"].map(|mark| local(&[(mark, "x")]));
-        let others = [("127.0.0.6", Version::HTTP_11), ("127.0.0.1", Version::HTTP_10), ("::1", Version::HTTP_2)];
-        for proxied in others.map(|(client, version)| request(client, version, &[])).iter().chain(&hosts).chain(&marks)
-        {
-            assert_eq!(check(&tokens, true, proxied), Err(Denial::NoToken), "{proxied:?}");
-        }
-    }
-
     #[test]
     fn the_token_is_read_as_rfc_9110_says() {
-        let check = |value| check(&["t".to_owned()], false, &local(&[("authorization", value)]));
-        assert_eq!(["Bearer t", "bearer t", "BEARER   t"].map(check), [Ok(()), Ok(()), Ok(())]);
-        for (value, challenge) in [("Basic t", "\"slimcluster\""), ("Bearer T", "\"invalid_token\"")] {
-            let answer = check(value).into_response();
+        for (value, token) in
+            [("Bearer t", Some("t")), ("bearer t", Some("t")), ("BEARER   t", Some("t")), ("Basic t", None)]
+        {
+            let request = Request::builder().header(AUTHORIZATION, value).body(Body::empty()).unwrap();
+            assert_eq!(bearer(&request), token, "{value}");
+        }
+    }
+
+    #[test]
+    fn a_denial_has_the_challenge_of_rfc_6750() {
+        for (denial, status, challenge) in [
+            (Denial::NoToken(Scope::Read), 401, "\"slimcluster\""),
+            (Denial::WrongToken, 401, "\"invalid_token\""),
+            (Denial::NarrowToken { has: Scope::Read, needs: Scope::Admin }, 403, "\"insufficient_scope\""),
+        ] {
+            let answer = denial.into_response();
             let given = answer.headers()[WWW_AUTHENTICATE].to_str().unwrap();
-            assert!(answer.status() == 401 && given.starts_with("Bearer ") && given.ends_with(challenge), "{given}");
+            assert!(answer.status() == status && given.starts_with("Bearer ") && given.ends_with(challenge), "{given}");
         }
     }
 }

@@ -3,14 +3,11 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::{OriginalUri, Path, Query, Request};
-use axum::middleware::{Next, from_fn};
+use axum::extract::{Path, Query, Request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use http::header::{AUTHORIZATION, HOST};
-use http::{HeaderValue, Method, StatusCode};
+use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
@@ -18,11 +15,8 @@ use tokio::time::timeout;
 use super::access::Access;
 use super::actions::{act, convert};
 use super::backup::backup;
-use super::ops_port::OnOpsPort;
 use crate::base::excerpt::Excerpt;
 use crate::http::answers;
-use crate::http::client::{SendError, request_once};
-use crate::http::headers::strip_hop_by_hop;
 use crate::http::input::NoParameters;
 use crate::{ChangeError, Cluster, Error, ProblemKind, Refused, SubmitError, WriteError};
 
@@ -44,8 +38,28 @@ struct NextLeader {
 #[serde(deny_unknown_fields)]
 struct TargetQuery {
     name: Option<String>,
-    /// A node that forwards the request adds the target's id, because another node may have its address by now.
+    /// A node of release 0.1.8 passes the request on over HTTP. It adds the target's id, because another node may have
+    /// its address by now.
     id: Option<String>,
+}
+
+/// A command that concerns one node.
+#[derive(Clone, Copy)]
+pub(super) enum NodeCommand {
+    Drain,
+    Snapshot,
+}
+
+impl NodeCommand {
+    /// Runs the command on this node.
+    pub(super) async fn run(self, cluster: &Cluster) -> Response {
+        match self {
+            NodeCommand::Drain => {
+                cluster.drain().await.map(|()| Json(json!({ "drained": cluster.node_name() }))).into_response()
+            }
+            NodeCommand::Snapshot => take_snapshot(cluster).await,
+        }
+    }
 }
 
 /// # HTTP: routes that change the cluster
@@ -75,14 +89,15 @@ impl Cluster {
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
     ///
-    /// Without a name, the last two are about the node that gets the request. With one, that node must serve the same
-    /// routes under the same path. The answer is 409 if it is dead or has left, or if a different node now has its
-    /// address. It is 503 if the node cannot be reached, and 504 if the outcome is unknown. An unknown parameter gets a
-    /// 400.
+    /// Without a name, the last two are about the node that gets the request. With one, the command travels over the
+    /// connection between the nodes, without the API token. The answer is 409 if that node is dead or has left, 503 if
+    /// it is too busy, and 504 if the outcome is unknown. An unknown parameter gets a 400.
     ///
-    /// A request needs the header `Authorization: Bearer TOKEN`. `slimcluster token` prints this API token, which is
-    /// derived from the cluster key. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
-    /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
+    /// A request needs the header `Authorization: Bearer TOKEN`, from any address. `slimcluster token` prints this API
+    /// token, which is derived from the cluster key. So a node without a key answers 403, unless it
+    /// [trusts its host](crate::ClusterBuilder::require_token). Over plain HTTP, everybody on the way can read the
+    /// token. One of `slimcluster token --scope read` may only use the
+    /// [actions that read](crate::metrics::ShownTable::with_read_only_actions).
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.admin_routes().with_state(())
     }
@@ -98,43 +113,35 @@ impl Cluster {
         let transfer = |Query(NextLeader { to }): Query<NextLeader>| async move {
             moved.transfer_leadership(&to).await.map(|()| Json(json!({ "leader": to })))
         };
-        let drain = || async move { drained.drain().await.map(|()| Json(json!({ "drained": drained.node_name() }))) };
         let acting = self.clone();
         let action = |Path((table, action)), Query(Name { name }), body| act(acting, table, action, name, body);
-        let this = self.clone();
+        let on_node = |cluster, command| post(move |Query(target), request| run_on(cluster, command, target, request));
         let routes = Router::new()
-            .route("/admin/drain", post(drain))
-            .route("/admin/snapshot", post(|| async move { take_snapshot(&saved).await }))
-            // `route_layer` wraps only the routes above it, so only a drain and a snapshot can be forwarded.
-            .route_layer(from_fn(move |request, next| forward_to_named_node(this.clone(), request, next)))
+            .route("/admin/drain", on_node(drained, NodeCommand::Drain))
+            .route("/admin/snapshot", on_node(saved, NodeCommand::Snapshot))
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
             .route("/admin/compact", post(|_: NoParameters| compact(compacted)))
             .route("/admin/convert", post(|Query(Name { name })| convert(converted, name)))
             .route("/admin/backup", get(|| backup(copied)))
-            .route("/admin/slimcluster/{table}/{action}", post(action))
             .route("/admin/compare", post(|| compare(compared)))
             .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
-        // Require the API token.
-        self.guard(routes, Access::Operators)
+        let actions = Router::new().route("/admin/slimcluster/{table}/{action}", post(action));
+        self.guard(routes, Access::Operators).merge(self.guard(actions, Access::Actions))
     }
 }
 
-/// Middleware that forwards the request if it names another node. That node checks the API token itself.
-async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -> Response {
+/// Runs a command on the node that the request names.
+async fn run_on(cluster: Cluster, command: NodeCommand, target: TargetQuery, request: Request) -> Response {
     let refuse = |reason| ChangeError { reason }.into_response();
-    let name = match Query::<TargetQuery>::try_from_uri(request.uri()) {
-        Ok(Query(TargetQuery { id: Some(id), .. })) if id != cluster.node_id().to_string() => {
-            return refuse(format!(
-                "nothing was done: {} now has the address of the node {id:?}, for which the request was meant",
-                cluster.node_name()
-            ));
-        }
-        Ok(Query(TargetQuery { name, .. })) => name.filter(|name| name != cluster.node_name()),
-        Err(error) => return error.into_response(),
-    };
-    let Some(name) = name else { return next.run(request).await };
+    if let Some(id) = target.id.filter(|id| *id != cluster.node_id().to_string()) {
+        return refuse(format!(
+            "nothing was done: {} now has the address of the node {id:?}, for which the request was meant",
+            cluster.node_name()
+        ));
+    }
+    let Some(name) = target.name.filter(|name| name != cluster.node_name()) else { return command.run(&cluster).await };
     let others = cluster.other_members();
     // A dead node and its replacement may have the same name. Prefer the one that is alive.
     let named = others.iter().filter(|member| member.name == name).min_by_key(|member| member.state);
@@ -142,37 +149,7 @@ async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -
     if !member.is_present() {
         return refuse(format!("{name:?} is dead or has left: start it again first"));
     }
-    // The other node probably has these routes on the same kind of port as this one: the application's HTTP port, or
-    // the separate port for operators (`ops`).
-    let http = member.http.as_ref();
-    let ops = member.ops.as_ref();
-    let address = if request.extensions().get::<OnOpsPort>().is_some() { ops.or(http) } else { http.or(ops) };
-    let Some(address) = address else {
-        return refuse(format!("{name:?} has no HTTP server, so the request cannot be passed on to it"));
-    };
-    // `Router::nest` removes its prefix from the URI of the request.
-    let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
-    // The id replaces the name, so that the receiver acts on itself, and never forwards the request again.
-    let target = format!("{}?id={}", uri.path(), member.id);
-    let token = request.headers().get(AUTHORIZATION).cloned();
-    let mut forwarded = Request::new(Body::empty());
-    *forwarded.method_mut() = Method::POST;
-    *forwarded.uri_mut() = target.parse().unwrap_or_default();
-    forwarded.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
-    forwarded.headers_mut().extend(HeaderValue::from_str(address).ok().map(|host| (HOST, host)));
-    match request_once(address, forwarded, FORWARD_TIMEOUT).await {
-        Ok(answer) => {
-            let (mut head, body) = answer.into_parts();
-            strip_hop_by_hop(&mut head.headers);
-            Response::from_parts(head, body.into())
-        }
-        Err(SendError::NotSent { reason }) => {
-            answers::not_applied(format_args!("nothing was done, because {name} cannot be reached: {reason}"))
-        }
-        Err(SendError::Unknown { reason }) => {
-            answers::unknown(format_args!("{name} may have done it, or not: {reason}"))
-        }
-    }
+    cluster.pass_on(command, member, request).await
 }
 
 /// Changes the number of voters, or names them.
@@ -267,7 +244,5 @@ impl IntoResponse for ChangeError {
     }
 }
 
-/// The timeout of a forwarded request. Draining a node takes longest.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 /// How often the status is checked while a snapshot is written.
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,19 +1,32 @@
 //! The read-only routes for operators and load balancers: `/livez`, `/readyz`, `/metrics`, `/cluster` and
 //! `/commands/{id}`. `cluster_view.rs` defines the JSON of `/cluster`.
 
-use axum::extract::Path;
+use std::time::Duration;
+
+use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
+use serde::Deserialize;
 use slimcluster_core::machine::CommandStatus;
 
+use super::access::Access;
 use super::cluster_view::ClusterView;
 use super::page;
 use crate::Cluster;
 use crate::http::{answers, headers};
 use crate::metrics::Metrics;
+
+/// How long `/cluster/nodes` waits for a node. The CLI waits longer for the answer.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NodesQuery {
+    name: Option<String>,
+}
 
 /// # HTTP: routes that show the cluster
 impl Cluster {
@@ -24,7 +37,8 @@ impl Cluster {
     ///   `slimcluster-command` of that answer. 200 with `applied`, `refused` (certainly not applied), `open` (may still
     ///   be applied) or `forgotten`, as far as this node knows.
     ///
-    /// [`Cluster::serve_ops`] serves them on a port of their own.
+    /// The status and the metrics need an [API token](Cluster::admin_router), for which the scope `monitor` is enough.
+    /// [`Cluster::serve_ops`] serves all these routes on a port of their own, where they need none.
     pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.ops_routes().with_state(())
     }
@@ -62,13 +76,14 @@ impl Cluster {
     fn metrics_routes(&self) -> Router {
         let cluster = self.clone();
         let text = move || async move { ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], cluster.metrics().to_string()) };
-        Router::new().route("/metrics", get(text))
+        self.guard(Router::new().route("/metrics", get(text)), Access::Monitors)
     }
 
     /// The routes for the dashboard, and for `slimcluster status`, `members` and `top`:
     ///
-    /// * `GET /cluster`: what this node knows about its cluster, as JSON. Always 200. The pages of the other nodes ask
-    ///   for it.
+    /// * `GET /cluster`: what this node knows about its cluster, as JSON, also while it is not ready.
+    /// * `GET /cluster/nodes`: a list with the same from each other node that answers, without `members`. With
+    ///   `?name=NAME`, only that node is asked.
     /// * `GET /cluster/ui`: the dashboard, which shows the whole cluster. `GET /cluster/live` feeds it with server-sent
     ///   events, for up to 32 operators and 32 other viewers. Further viewers are refused.
     pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
@@ -77,9 +92,12 @@ impl Cluster {
 
     fn page_routes(&self) -> Router {
         let cluster = self.clone();
-        Router::new()
+        let asking = self.clone();
+        let others = async move |Query(NodesQuery { name })| Json(asking.views_of_others(name, STATUS_TIMEOUT).await);
+        let routes = Router::new()
             .route("/cluster", get(move || async move { Json(ClusterView::of(&cluster)) }))
-            .merge(page::router(self))
+            .route("/cluster/nodes", get(others));
+        self.guard(routes, Access::Monitors).merge(page::router(self))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use axum::{Extension, Router};
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -11,22 +11,64 @@ use tokio::sync::oneshot;
 
 use crate::base::boxed::SyncBoxFuture;
 use crate::base::spawn::boxed;
-use crate::driver::StopPhase;
+use crate::driver::{Shared, StopPhase};
 use crate::http::server::serve::{bind, serve_until};
+use crate::settings::variables::OPS;
 use crate::status::OPS_TAG;
-use crate::{Cluster, Result, log};
+use crate::transport::ip::bindable;
+use crate::{Cluster, Result, StartError, log};
 
 /// Marks a request that has arrived on this port.
 #[derive(Clone, Copy)]
 pub(super) struct OnOpsPort;
+
+/// The port that `SLIMCLUSTER_OPS` opens. It belongs to the process, so it outlasts a node that restarts, as after a
+/// wait for the backup target. Of several running nodes, the first one serves it.
+pub(crate) struct OpsPort {
+    address: SocketAddr,
+    listener: std::net::TcpListener,
+    node: Mutex<Weak<Shared>>,
+}
+
+impl OpsPort {
+    /// Call this before the node starts, because a node that has joined would have to leave again.
+    pub fn bind(address: SocketAddr) -> Result<Arc<OpsPort>, StartError> {
+        static BOUND: Mutex<Vec<Arc<OpsPort>>> = Mutex::new(Vec::new());
+        let mut bound = BOUND.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(port) = bound.iter().find(|port| port.address == address) {
+            return Ok(Arc::clone(port));
+        }
+        let listener = std::net::TcpListener::bind(bindable(address)).map_err(|error| {
+            let remedy = format!("it cannot be bound: {error}; give an address of this host and a port that is free");
+            StartError::option(OPS.name, address, remedy)
+        })?;
+        let port = Arc::new(OpsPort { address, listener, node: Mutex::default() });
+        bound.push(Arc::clone(&port));
+        Ok(port)
+    }
+
+    pub fn serve(&self, cluster: &Cluster) -> Result<()> {
+        let mut node = self.node.lock().unwrap_or_else(PoisonError::into_inner);
+        if node.upgrade().is_some_and(|running| !running.stop().has_reached(StopPhase::Ended)) {
+            return Ok(());
+        }
+        *node = Arc::downgrade(cluster.shared());
+        let listener = self.listener.try_clone()?;
+        listener.set_nonblocking(true)?;
+        cluster.spawn_ops_server(TcpListener::from_std(listener)?, Router::new()).map(drop)
+    }
+}
 
 /// # Serve: a port for operators
 impl Cluster {
     /// Serves [`Cluster::ops_router`] and the routes in `more` at `address`, in the background, until the node has
     /// stopped. Returns the bound address. For `more`, give [`Cluster::admin_router`], or `Router::new()`.
     ///
-    /// The other members learn the address as [`Member::ops`](crate::Member::ops), so their pages and
-    /// `slimcluster status` show the whole cluster. It takes up to 64 bytes of the [tags](crate::ClusterBuilder::tag).
+    /// The status and the metrics need no API token on this port, so keep it from the public. The variable
+    /// `SLIMCLUSTER_OPS` opens such a port in any program, without `more`.
+    ///
+    /// The other members learn the address as [`Member::ops`](crate::Member::ops), which takes up to 64 bytes of the
+    /// [tags](crate::ClusterBuilder::tag).
     /// Routes in `more` that hold a `Cluster` keep the node running, as every handle does. Like [`Cluster::serve`],
     /// this call waits for an address that does not exist yet.
     ///
@@ -54,8 +96,6 @@ impl Cluster {
 
     fn spawn_ops_server(&self, listener: TcpListener, more: Router) -> Result<SocketAddr> {
         let bound = listener.local_addr()?;
-        // Warn if remote clients could come through a local proxy, and so without the API token.
-        self.warn_of_proxies_at(bound.ip());
         let node = self.node_name();
         match reachable(bound, self.self_node().address) {
             Some(advertised) => {
@@ -63,12 +103,7 @@ impl Cluster {
                 self.tag(OPS_TAG, &advertised.to_string())?;
                 log!(INFO, node, "serving operators on {bound}, advertised as {advertised}");
             }
-            None => log!(
-                WARN,
-                node,
-                "serving operators on {bound}, which other nodes cannot reach, so their dashboards lack this node: \
-                 serve on [::] or on the address of the node"
-            ),
+            None => log!(INFO, node, "serving operators on {bound}"),
         }
         // Unlike a merge, a fallback does not panic if `more` has some of the same paths.
         let app = self.unowned().ops_router().fallback_service(more).layer(Extension(OnOpsPort));

@@ -1,27 +1,41 @@
-//! The API tokens that give access to the routes under `/admin` and `/v1`. All routers of a node share this value.
+//! The API tokens that give access to the routes of the library. All routers of a node share this value.
 
-use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use slimcluster_seal::{Key, Keyring};
+use slimcluster_seal::{Keyring, Scope};
 
 pub(crate) struct Tokens {
-    /// One API token for each accepted cluster key, of which there are several during a key rotation. Empty without a
+    /// The tokens of each accepted cluster key, of which there are several during a key rotation. Empty without a
     /// cluster key.
-    pub(super) accepted: Vec<String>,
+    accepted: Vec<(String, Scope)>,
     /// How many requests were refused.
     pub(super) refusals: AtomicU64,
-    /// Logs only once that a proxy on this host could let remote clients in without a token.
-    pub(super) warning_about_proxies: Once,
 }
 
 impl Tokens {
     pub fn new(ring: &Keyring) -> Self {
-        let accepted = ring.keys().map(Key::admin_token).collect();
-        Tokens { accepted, refusals: AtomicU64::new(0), warning_about_proxies: Once::new() }
+        // Most requests have the widest scope, so it comes first.
+        let scopes = Scope::ALL.into_iter().rev();
+        let accepted = scopes.flat_map(|scope| ring.keys().map(move |key| (key.token(scope), scope))).collect();
+        Tokens { accepted, refusals: AtomicU64::new(0) }
     }
 
     pub fn refused(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
     }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.accepted.is_empty()
+    }
+
+    /// `None` if `given` is no token of this cluster.
+    pub(super) fn scope_of(&self, given: &str) -> Option<Scope> {
+        self.accepted.iter().find(|(token, _)| constant_time_eq(token, given)).map(|(_, scope)| *scope)
+    }
+}
+
+/// Compares in constant time, so that an attacker cannot guess a token digit by digit.
+fn constant_time_eq(token: &str, given: &str) -> bool {
+    let differences = token.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
+    token.len() == given.len() && std::hint::black_box(differences) == 0
 }

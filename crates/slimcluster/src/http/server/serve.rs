@@ -104,9 +104,6 @@ impl Cluster {
     fn advertise_listener(&self, listener: &TcpListener, server: &mut Server) -> io::Result<()> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
-        // Warn if remote clients could come through a local proxy, and so without the API token.
-        self.warn_of_proxies_at(bound.ip());
-        self.warn_of_proxies_at(own.address.ip());
         let as_bound = || {
             let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
             if bound.is_ipv4() && ip.is_ipv6() {
@@ -131,10 +128,12 @@ impl Cluster {
                 // Read the kind back, because the announcement fails if the node's tags have no room for it.
                 if HttpServer::of(gossiped) == Some(HttpServer::Sealed) {
                     server.sealed = Some(self.shared().forwarded_streams().listen());
+                } else if settings.has_key() {
+                    return Err(io::Error::other(NO_ROOM_FOR_ENCRYPTION));
                 }
             }
-            advertised
-        });
+            Ok(advertised)
+        })?;
         let node = self.node_name();
         log!(INFO, node, "serving HTTP on {bound}, advertised as {advertised}");
         Ok(())
@@ -184,6 +183,8 @@ async fn accept(server: &mut Server, listener: &TcpListener, until: impl Future<
     }
 }
 
+const NO_ROOM_FOR_ENCRYPTION: &str = "other nodes would forward requests to this one unencrypted, because its tags lack \
+                                      19 free bytes: use fewer or shorter tags";
 /// How long `serve_until` waits for the requests under way.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// The last frames of WebSockets may take this long after the node has stopped.

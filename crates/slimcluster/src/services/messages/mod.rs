@@ -18,6 +18,7 @@ mod send;
 mod topics;
 
 pub use message::{Message, MessageError};
-pub(super) use on_loop::{MessagesOnLoop, ask};
+pub(super) use on_loop::MessagesOnLoop;
+pub(crate) use on_loop::ask;
 pub use send::Subscription;
 pub(super) use topics::Topics;

@@ -40,7 +40,7 @@ impl ServiceRequest for Request {
 }
 
 /// Sends a request of the library to a member. It goes out at once, and not when the future is polled.
-pub(in crate::services) fn ask(
+pub(crate) fn ask(
     shared: &Shared,
     to: NodeId,
     topic: &str,

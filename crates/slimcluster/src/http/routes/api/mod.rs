@@ -25,9 +25,8 @@ impl Cluster {
     /// The routes under `/v1`, for services in other languages: keys with conditions, expiry and a watch, locks,
     /// members and the leader. `GET /v1/openapi.json` describes them, and `slimcluster agent` serves them.
     ///
-    /// Direct clients on this host need no API token, unless the node has
-    /// [`require_token`](crate::ClusterBuilder::require_token). Others need the one for [`Cluster::admin_router`], and
-    /// get a 403 if the cluster has no key.
+    /// A request needs an [API token](Cluster::admin_router): one with the scope `read` for `GET`, and otherwise one
+    /// with all rights. Only the OpenAPI document needs none.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.api_routes(Router::new(), Bytes::from_static(OPENAPI.as_bytes())).with_state(())
     }
@@ -45,8 +44,6 @@ impl Cluster {
     }
 
     fn api_routes(&self, more: Router, openapi: Bytes) -> Router {
-        // Warn if remote clients could reach these routes through a local proxy, and so without the API token.
-        self.warn_of_proxies();
         let [members, leader] = [(); 2].map(|()| self.clone());
         let list =
             |_: NoParameters| async move { Json(members.members().iter().map(MemberView::of).collect::<Vec<_>>()) };
@@ -59,14 +56,18 @@ impl Cluster {
             .route("/v1/locks/{*name_and_verb}", post(locks::change))
             .route("/v1/members", get(list))
             .route("/v1/leader", get(|_: NoParameters| async move { leader_response(&leader) }))
-            .route("/v1/openapi.json", get(|_: NoParameters| async { ([(CONTENT_TYPE, "application/json")], openapi) }))
             .merge(more.with_state(()))
-            .method_not_allowed_fallback(|method: Method| async move {
-                let text = format_args!("{method} is refused here: the header `Allow` has the methods of this path");
-                answers::text(StatusCode::METHOD_NOT_ALLOWED, text)
-            });
-        self.guard(routes, Access::Clients).with_state(self.clone())
+            .method_not_allowed_fallback(wrong_method);
+        let document = get(|_: NoParameters| async { ([(CONTENT_TYPE, "application/json")], openapi) });
+        self.guard(routes, Access::Clients)
+            .route("/v1/openapi.json", document.fallback(wrong_method))
+            .with_state(self.clone())
     }
+}
+
+async fn wrong_method(method: Method) -> Response {
+    let text = format_args!("{method} is refused here: the header `Allow` has the methods of this path");
+    answers::text(StatusCode::METHOD_NOT_ALLOWED, text)
 }
 
 /// Merges the OpenAPI document of an extension into ours.

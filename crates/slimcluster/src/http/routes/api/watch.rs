@@ -1,9 +1,9 @@
 //! `GET /v1/watch`: streams the changes of keys as server-sent events.
 //!
-//! An event id is a revision. A client that reconnects resumes after the last id that it has received, so an id is sent
-//! only when the client has all changes up to that revision. During the initial list of keys, the id is 0. Resuming
-//! from 0 replays all changes, or begins again with the event `compacted`, which says that changes are missing and that
-//! the current keys follow.
+//! An event id is `REVISION@UUID`, because a revision means nothing in another cluster. A client that reconnects
+//! resumes after the last id that it has received, so an id is sent only when the client has all changes up to that
+//! revision. During the initial list of keys, the revision is 0. Resuming from 0 replays all changes, or begins again
+//! with the event `compacted`, which says that changes are missing and that the current keys follow.
 
 use std::time::Duration;
 
@@ -35,9 +35,8 @@ pub(super) struct WatchQuery {
     prefix: String,
     /// The event id after which the watch resumes.
     from: Option<String>,
-    /// Each id also names the cluster: `REVISION@UUID`.
-    #[serde(default)]
-    full_ids: bool,
+    /// With `false`, an id is the bare revision.
+    full_ids: Option<bool>,
 }
 
 pub(super) async fn watch(
@@ -70,6 +69,7 @@ pub(super) async fn watch(
     }
     let last_sent_id = start.map(|(revision, _)| revision);
     let is_listing = start.is_none();
+    let full_ids = full_ids.unwrap_or(true);
     let watcher = Watcher { cluster, changes, full_ids, is_listing, last_sent_id, closing, _slot: slot };
     Ok(streams::events(stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) })))
 }

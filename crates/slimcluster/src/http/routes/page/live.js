@@ -20,6 +20,11 @@ async function watch() {
   try {
     const answer = await fetch('live', { headers: headers(), signal: stopped.signal });
     if (answer.status === 503) problem = 'this node takes no more viewers';
+    if (answer.status === 403) problem = (await answer.text()).trim();
+    if (answer.status === 401) {
+      clearInterval(silence);
+      return waitForToken();
+    }
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     watching = stopped;
     for (let text = '', part; !(part = await reader.read()).done; ) {
@@ -36,6 +41,15 @@ async function watch() {
   clearInterval(silence);
   show($('state'), `${problem}: trying again`, 'bad');
   setTimeout(watch, 1000);
+}
+
+/** The node shows nothing without a token. The stream begins again once the viewer has entered one. */
+function waitForToken() {
+  const error = sessionStorage.getItem('token') ? 'The node refuses this token.' : '';
+  show($('state'), 'this page needs a token', 'bad');
+  watching = new AbortController();
+  watching.signal.onabort = watch;
+  if (!$('ask').open) askToken(error);
 }
 
 let watching;

@@ -1,30 +1,27 @@
 //! The dashboard, `/cluster/ui`, and the server-sent events that update it, `/cluster/live`.
 //!
-//! While a viewer is connected, this node requests `/cluster` from all others once a second. All viewers share the
+//! While a viewer is connected, this node fetches the status of all others once a second. All viewers share the
 //! responses.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::sse::Event;
 use axum::response::{Html, Response};
 use axum::routing::get;
 use futures_util::stream;
-use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST};
+use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::access::Access;
 use super::cluster_view::ClusterView;
-use crate::http::client::request_once;
 use crate::http::server::streams::{self, ShutdownSignal};
 use crate::services::locks::HeldLock;
-use crate::{Cluster, EventKind, NodeId};
+use crate::{Cluster, EventKind};
 
 /// The whole dashboard as one document. The scripts form one JavaScript module.
 const PAGE: &str = concat!(
@@ -47,8 +44,6 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for another node's status. A dead node must not delay the next update.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
-/// The most nodes that are asked for their status. The others are shown as this node knows them.
-const POLLED_NODES_MAX: usize = 100;
 const LOCKS_MAX: usize = 100;
 /// Each viewer keeps an HTTP connection busy, and the service needs the others.
 const VIEWERS_MAX: usize = 32;
@@ -57,10 +52,11 @@ pub(super) fn router(cluster: &Cluster) -> Router {
     let [operators, guests] = [(); 2].map(|()| Arc::new(Semaphore::new(VIEWERS_MAX)));
     let dashboard = Arc::new(Dashboard { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
     let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
-    Router::new().route("/cluster/ui", get(|| async { page })).route(
-        "/cluster/live",
-        get(async move |closing: ShutdownSignal, request: Request| live(dashboard, closing, &request)),
-    )
+    let stream = get(async move |closing: ShutdownSignal, request: Request| live(dashboard, closing, &request));
+    // The page itself has no data, and asks its viewer for the token.
+    cluster
+        .guard(Router::new().route("/cluster/live", stream), Access::Monitors)
+        .route("/cluster/ui", get(|| async { page }))
 }
 
 /// The state that all viewers of the dashboard share.
@@ -127,37 +123,15 @@ impl Dashboard {
 
     async fn fetch_all(&self) -> Arc<[Value]> {
         let own = json!(ClusterView::of(&self.cluster));
-        let mut asked = JoinSet::new();
-        let others = self.cluster.other_members().into_iter().filter(|member| member.is_present());
-        // Prefer a member's separate port for operators (`ops`) to its HTTP port.
-        for (id, address) in
-            others.filter_map(|member| Some((member.id, member.ops.or(member.http)?))).take(POLLED_NODES_MAX)
-        {
-            asked.spawn(view_of(id, address));
+        let mut others = self.cluster.views_of_others(None, STATUS_TIMEOUT).await;
+        // Each extension lists its objects in a *table* of the status, such as "queue" or "database". The dashboard
+        // takes most tables from this node. It keeps the other nodes' "database" tables, because each copy of a
+        // database has its own numbers.
+        for tables in others.iter_mut().filter_map(|view| view.get_mut("tables")?.as_array_mut()) {
+            tables.retain(|table| table["name"] == "database");
         }
-        let mut nodes: Vec<Value> = asked.join_all().await.into_iter().flatten().collect();
-        nodes.sort_by(|a, b| a["node"]["name"].as_str().cmp(&b["node"]["name"].as_str()));
-        std::iter::once(own).chain(nodes).collect()
+        std::iter::once(own).chain(others).collect()
     }
-}
-
-/// Fetches the status of another node, and adds the round-trip time.
-async fn view_of(id: NodeId, address: String) -> Option<Value> {
-    let request = Request::get("/cluster").header(HOST, &address).body(Body::empty()).ok()?;
-    let began = Instant::now();
-    let answer = request_once(&address, request, STATUS_TIMEOUT).await.ok()?;
-    // Another node may have the address by now.
-    let mut view: Value =
-        serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
-    // Each extension lists its objects in a *table* of the status, such as "queue" or "database". The dashboard takes
-    // the members and most tables from this node. It keeps the other nodes' "database" tables, because each copy of a
-    // database has its own numbers.
-    view.as_object_mut()?.remove("members");
-    if let Some(Value::Array(tables)) = view.get_mut("tables") {
-        tables.retain(|table| table["name"] == "database");
-    }
-    view["round_trip_us"] = (began.elapsed().as_micros() as u64).into();
-    Some(view)
 }
 
 /// The recent events of this node, such as leader changes.

@@ -1,0 +1,111 @@
+//! Stops the start if a slip in the variables would leave the data without a backup, unencrypted, or in another cluster
+//! than intended. Other slips only cause a warning, because the program may read such a variable itself.
+
+use slimcluster_core::Durability;
+
+use super::known_variables::{BACKUP, BACKUP_KEYS, PREFIX, UnreadVariable};
+use super::node::{PlugIns, Settings};
+use super::values;
+use super::variables::{CLUSTER, DATA, EPHEMERAL, INITIAL_NAMES, JOIN, KEY, KEY_FILE};
+use crate::error::StartError;
+use crate::log;
+use crate::storage::StagedRestore;
+
+/// The variables whose absence lets a node start with less protection.
+const PROTECTIVE: [&str; 6] =
+    [BACKUP, "SLIMCLUSTER_BACKUP_LOG", INITIAL_NAMES.name, JOIN.name, KEY.name, KEY_FILE.name];
+
+/// Refuses a variable that is probably a protective one with a typing error. `is_set` knows the variables that exist.
+pub(super) fn check_spelling(
+    unread: &[UnreadVariable],
+    is_set: impl Fn(&'static str) -> bool,
+) -> Result<(), StartError> {
+    for variable in unread.iter().filter(|variable| !BACKUP_KEYS.contains(&&*variable.name)) {
+        let is_meant = |name: &&'static str| {
+            let mistakes_max = if name.len() - PREFIX.len() < 6 { 1 } else { 2 };
+            strsim::osa_distance(&variable.meant, name) <= mistakes_max && !is_set(name)
+        };
+        if let Some(meant) = PROTECTIVE.into_iter().find(is_meant) {
+            let remedy = format!("nothing reads {:?}: correct its name, or remove it", variable.name);
+            return Err(StartError::Missing { variable: meant, remedy });
+        }
+    }
+    Ok(())
+}
+
+/// For a program that makes no backups. A backup key alone is allowed, because the CLI may need it.
+pub(super) fn check_no_backup_is_expected(unread: &[UnreadVariable]) -> Result<(), StartError> {
+    let is_harmless = |name: &str| BACKUP_KEYS.contains(&name) || name == "SLIMCLUSTER_BACKUP_START_EMPTY";
+    match unread.iter().find(|variable| variable.meant.starts_with(BACKUP) && !is_harmless(&variable.meant)) {
+        Some(variable) => Err(without_backups(&variable.name)),
+        None => Ok(()),
+    }
+}
+
+/// The value stays out of the error, because a URL may have a password.
+pub(super) fn without_backups(name: &str) -> StartError {
+    let remedy = format!(
+        "this variable asks for backups, but the node would make none: start it with slimcluster_backup::start, and \
+         give the target in {BACKUP}. Otherwise remove the variable"
+    );
+    StartError::option("the variable", name, remedy)
+}
+
+/// Heeds the variables that say where the data belongs, in a program that does not call `Cluster::from_env`. A node
+/// that is alone by design is exempt, because it may be a second one in the process.
+pub(super) fn heed_unread(
+    unread: &[UnreadVariable],
+    settings: &mut Settings,
+    plug_ins: &PlugIns,
+) -> Result<(), StartError> {
+    let value = |name: &str| unread.iter().find(|it| it.name == name).map(|it| it.value.clone());
+    let has_seeds = !settings.seeds.addresses().is_empty() || !plug_ins.discovery.is_empty();
+    let Some(raft) = settings.consensus.as_mut().filter(|raft| raft.node_count > 1 || has_seeds) else { return Ok(()) };
+    let joins = JOIN.read(value)?.unwrap_or_default();
+    raft.may_found &= !joins;
+    let is_in_memory = plug_ins.storage.as_ref().is_some_and(|it| it.durability() == Durability::Ephemeral);
+    if let Some(data) = value(DATA.name).filter(|_| is_in_memory)
+        && !EPHEMERAL.read(value)?.unwrap_or_default()
+    {
+        let problem = "this program keeps all data in memory, so a stop loses it: remove the variable";
+        return Err(StartError::option(DATA.name, data, problem));
+    }
+    match CLUSTER.read(value)? {
+        Some(given) if given != settings.cluster_id && !joins => {
+            let problem = format!("this program names its cluster {:?}: make both equal", settings.cluster_id);
+            refuse_for_new_node(&given, &problem, settings, plug_ins)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a `SLIMCLUSTER_CLUSTER` that the operator has probably not meant as it stands. A node that only joins needs
+/// no such check, because it founds no cluster under a wrong name.
+pub(super) fn check_cluster_name(settings: &Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
+    let typed = &settings.cluster_id;
+    let problem = match (values::template_leftover(typed), &settings.trimmed_cluster_id) {
+        (Some(leftover), _) => format!("{leftover}: check its value"),
+        (None, Some(trimmed)) => {
+            format!("it has spaces or quotes, so it names another cluster than {trimmed:?}: remove them")
+        }
+        (None, None) => return Ok(()),
+    };
+    let problem = format!("{problem}. To join a cluster that already has exactly this name, set {JOIN}=true");
+    refuse_for_new_node(typed, &problem, settings, plug_ins)
+}
+
+/// A name that the data already has must keep working. A node without consensus has no data to lose.
+fn refuse_for_new_node(name: &str, problem: &str, settings: &Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
+    let is_new = plug_ins.storage.as_ref().is_some_and(|storage| match storage.wal_directory() {
+        // The start reports a directory that cannot be used.
+        Some(directory) => !directory.exists() || StagedRestore::is_blank(directory).unwrap_or(false),
+        None => storage.durability() == Durability::Ephemeral,
+    });
+    if is_new && settings.has_consensus() {
+        return Err(StartError::option(CLUSTER.name, name, problem));
+    }
+    if let Some(leftover) = values::template_leftover(name) {
+        log!(WARN, node = settings.node_name, "{CLUSTER} {name:?} counts as it stands, although {leftover}");
+    }
+    Ok(())
+}
