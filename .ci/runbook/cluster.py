@@ -119,7 +119,7 @@ class Cluster:
 
     def view(self, pod: str) -> Any:
         """The answer of a pod to `GET /cluster`."""
-        path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}:8081/proxy/cluster"
+        path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}:8082/proxy/cluster"
         return json.loads(self.kubectl("get", "--request-timeout=5s", "--raw", path))
 
     def await_health(self, voters: int = 3) -> None:

@@ -113,6 +113,7 @@ def cluster(command: list[str], folder: Path, first_port: int, settings: list[di
                 "CLUSTER": "ordinary",
                 "NAME": f"n{number}",
                 "NODES": "3",
+                "REQUIRE_TOKEN": "false",
                 "DATA": str(folder / f"n{number}"),
                 "PORT": str(first_port + 2 * number),
                 "HTTP": f"127.0.0.1:{first_port + 2 * number + 1}",

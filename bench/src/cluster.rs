@@ -255,7 +255,7 @@ impl Process {
                 command.arg(cluster.data(number));
             }
         }
-        command.env(hosts::SLOT, cluster.slot.to_string());
+        command.env(hosts::SLOT, cluster.slot.to_string()).env("SLIMCLUSTER_REQUIRE_TOKEN", "false");
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -13,7 +13,6 @@ x-node: &node
     SLIMCLUSTER_NODES: "3"
     SLIMCLUSTER_SEEDS: n1:60001,n2:60001,n3:60001
     SLIMCLUSTER_KEY: ${SLIMCLUSTER_KEY:?create a key with openssl rand -hex 32}
-    SLIMCLUSTER_REQUIRE_TOKEN: "true"
     # No cgroup limits these containers. The host must be able to spare this memory for each of the three.
     SLIMCLUSTER_MEMORY_LIMIT: 1GiB
 

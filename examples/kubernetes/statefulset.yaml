@@ -123,21 +123,23 @@ spec:
                 secretKeyRef:
                   name: counter-key
                   key: key
-            # Clients of the HTTP API under /v1 must send the API token even from inside the pod. Otherwise, outside
-            # requests that pass through a sidecar would look local, and skip authentication.
-            - name: SLIMCLUSTER_REQUIRE_TOKEN
-              value: "true"
             - name: SLIMCLUSTER_CLUSTER
               value: counter
             - name: SLIMCLUSTER_NODES
               value: "3"
             - name: SLIMCLUSTER_SEEDS
               value: counter-nodes:60001
+            # That Service lists every running pod, because it has `publishNotReadyAddresses`.
+            - name: SLIMCLUSTER_SEEDS_COMPLETE
+              value: "true"
             # All addresses of the pod, of IPv4 and IPv6.
             - name: SLIMCLUSTER_BIND
               value: "::"
             - name: SLIMCLUSTER_HTTP
               value: "[::]:8081"
+            # The status and the metrics need no API token on this port, so keep it out of the Service for clients.
+            - name: SLIMCLUSTER_OPS
+              value: "[::]:8082"
             - name: SLIMCLUSTER_DATA
               value: /data
             # Only `slimcluster agent` reads this. It keeps one queue from taking all memory.
@@ -146,6 +148,8 @@ spec:
           ports:
             - name: http
               containerPort: 8081
+            - name: ops
+              containerPort: 8082
             - name: node-tcp
               containerPort: 60001
             - name: node-udp

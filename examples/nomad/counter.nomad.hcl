@@ -77,7 +77,6 @@ job "counter" {
         SLIMCLUSTER_ZONE           = "${node.datacenter}"
         SLIMCLUSTER_ADVERTISE      = "${NOMAD_ADDR_cluster}"
         SLIMCLUSTER_ADVERTISE_HTTP = "${NOMAD_ADDR_http}"
-        SLIMCLUSTER_REQUIRE_TOKEN  = "true"
       }
 
       # By default, Nomad watches the variable. It restarts all nodes when the key changes, and may kill them when its

@@ -233,8 +233,9 @@ fn one_module_asks_the_system(tree: &Tree) -> Vec<String> {
 fn variables_are_declared_once(tree: &Tree) -> Vec<String> {
     let mut files_by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (path, name) in declared_variables(tree) {
-        // A node warns if these are set although no extension makes backups.
-        if !(name.starts_with("SLIMCLUSTER_BACKUP") && path.starts_with("crates/slimcluster/")) {
+        // A node checks these if no extension makes backups. The harness does not depend on the library.
+        let is_for_backups = name.starts_with("SLIMCLUSTER_BACKUP") && path.starts_with("crates/slimcluster/");
+        if !is_for_backups && !path.starts_with("crates/harness/") {
             files_by_name.entry(name).or_default().push(path);
         }
     }

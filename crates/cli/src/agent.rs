@@ -81,7 +81,8 @@ impl Extension for AgentVariables {
 impl AgentOptions {
     /// An agent without a cluster key has no API token, so it serves the clients on its host without one.
     pub fn requires_token(&self) -> bool {
-        let has_key = [variables::KEY.name, variables::KEY_FILE.name].into_iter().any(|it| unless_empty(it).is_some());
+        let has_key =
+            [variables::KEY.name, variables::KEY_FILE.name].into_iter().any(|it| settings::variable(it).is_some());
         self.require_token.unwrap_or(has_key)
     }
 

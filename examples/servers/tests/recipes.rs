@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 fn actix_finishes_a_request_before_the_node_stops() {
     let recipe = Recipe::start(env!("CARGO_BIN_EXE_actix"), TempDir::new().unwrap());
     assert!(get(recipe.address, "/readyz").unwrap().ends_with("ok"));
-    assert!(get(recipe.address, "/metrics").unwrap().contains("\nslimcluster_leads 1\n"));
+    assert!(!get(recipe.address, "/metrics").unwrap().contains("slimcluster_leads"));
     let client = connect(recipe.address).unwrap();
     recipe.stop_during_a_write(client);
 }

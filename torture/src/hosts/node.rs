@@ -96,7 +96,8 @@ pub fn command(program: &Path, number: usize, nodes: usize, data: &str) -> Comma
     let mut command = Command::new(program);
     command.args(["--name", &format!("n{number}"), "--cluster", "torture", "--nodes", &nodes.to_string()]);
     command.args(["--data", data, "--bind", &network::address(number).to_string(), "--seeds", &seeds.join(",")]);
-    command.envs([KEY]);
+    // The clients run on the host of their node, without a proxy.
+    command.envs([KEY, ("SLIMCLUSTER_REQUIRE_TOKEN", "false")]);
     command
 }
 

@@ -165,14 +165,14 @@ fn a_foreign_server_neither_confirms_a_command_nor_controls_the_terminal() {
 }
 
 #[test]
-fn a_stranger_at_the_address_of_a_member_gets_no_token_and_does_not_count() {
+fn a_stranger_at_the_address_of_a_member_is_not_asked_and_does_not_count() {
     let (tell, requests) = channel();
     let stranger = serve_with(move |request| tell.send(request).map(|()| ANSWER).expect("a test"));
     let http = stranger.trim_start_matches("http://");
     let member = format!(r#",{{"id":"0b","name":"n2","address":"a:1","http":"{http}","state":"alive"}}]"#);
     let (_, text) = ask("status --token secret", &serve_once(ANSWER.replace(']', &member)));
     assert!(text.contains("no answer from n2"), "{text}");
-    assert!(!requests.try_recv().expect("a request").contains("secret"));
+    assert!(requests.try_recv().is_err());
 }
 
 #[test]

@@ -120,7 +120,8 @@ fn the_description_is_true() {
             let names = [("key", "k"), ("name", "l"), ("queue", "q"), ("id", "1")];
             let in_path = names.into_iter().filter(|(name, _)| request.contains(&format!("{{{name}}}")));
             let parameters: Vec<_> = in_path.chain([("x-forwarded-for", "1.2.3.4")]).collect();
-            assert_eq!(caller.call(request, &parameters, "").status, status, "{request}");
+            let is_open = request == "GET /v1/openapi.json";
+            assert_eq!(caller.call(request, &parameters, "").status, if is_open { 200 } else { status }, "{request}");
         }
     };
     from_elsewhere(&mut caller, 403);
@@ -225,7 +226,7 @@ fn events(caller: &mut Caller, parameters: &[(&str, &str)], until: u64) -> Vec<(
                 let data: Value = serde_json::from_str(text).unwrap();
                 key = data["key"].as_str().unwrap_or_default().to_owned();
             }
-            Some(("id", text)) => id = text.parse().ok(),
+            Some(("id", text)) => id = text.split('@').next().unwrap().parse().ok(),
             _ => {
                 found.push((std::mem::take(&mut name), std::mem::take(&mut key), id));
                 if id.take() >= Some(until) {

@@ -39,15 +39,12 @@ fn a_proxy_on_the_same_host_needs_the_token() {
     let token = format!("authorization: bearer {}", run(&["token", "--key", &key]).trim());
     let mut agent = Single::new();
     let everywhere = format!("0.0.0.0:{}", agent.http.port());
-    for (required, direct, warns) in [("", 200, true), ("false", 200, false), ("true", 401, false)] {
+    for (required, direct) in [("", 401), ("false", 200), ("true", 401)] {
         agent.start(&[("KEY", &key), ("HTTP", &everywhere), ("REQUIRE_TOKEN", required)]).unwrap();
         let status = |headers: &[&str]| agent.ask("PUT /v1/kv/k", headers, "v").status;
         let proxy = "x-forwarded-proto: http";
         assert_eq!([status(&[]), status(&[proxy]), status(&[proxy, &token])], [direct, 401, 200], "{required:?}");
-        assert_eq!(agent.log().contains("SLIMCLUSTER_REQUIRE_TOKEN"), warns, "{}", agent.log());
     }
-    agent.start(&[("KEY", &key)]).unwrap();
-    assert!(agent.log().contains("SLIMCLUSTER_REQUIRE_TOKEN"), "a node on loopback warns too: {}", agent.log());
 }
 
 #[test]
@@ -65,7 +62,8 @@ fn a_watch_begins_anew_after_each_restore() {
         let (first, second) = (put(&agent, "b"), put(&agent, "c"));
         assert!(first > lost, "the revision {first} was used before");
         assert_eq!(names(&mut continued(&agent, &lost.to_string())), ["compacted", "put a", "put b", "put c"]);
-        assert_eq!(continued(&agent, &first.to_string()).event(), ("put c".to_owned(), Some(second.to_string())));
+        let bare = agent.ask(&format!("GET /v1/watch?full_ids=false&from={first}"), &[], "").event();
+        assert_eq!(bare, ("put c".to_owned(), Some(second.to_string())));
         assert_eq!(agent.ask(&format!("PUT /v1/kv/a?if_revision={kept}"), &[], "v").status, 200);
         lost = put(&agent, "lost");
     }
@@ -74,13 +72,14 @@ fn a_watch_begins_anew_after_each_restore() {
 #[test]
 fn an_id_of_another_cluster_gets_the_present_keys() {
     let mut agent = started(&[("EPHEMERAL", "true"), ("DATA", "")]);
-    put(&agent, "old");
-    let full = agent.ask("GET /v1/watch?full_ids=true", &[], "").event().1.unwrap();
+    let old = put(&agent, "old").to_string();
+    let full = agent.ask("GET /v1/watch", &[], "").event().1.unwrap();
+    assert!(full.contains('@'), "{full}");
     put(&agent, "later");
     assert_eq!(names(&mut continued(&agent, &full)), ["put later"]);
     agent.start(&[("EPHEMERAL", "true"), ("DATA", "")]).unwrap();
     (0..10).for_each(|_| _ = put(&agent, "new"));
-    for id in [&full, "999999", "garbage"] {
+    for id in [&full, &old, "99999999999999", "garbage"] {
         assert_eq!(names(&mut continued(&agent, id)), ["compacted", "put new"], "{id}");
     }
 }

@@ -1,5 +1,6 @@
 //! The program `slimcluster` as its users see it: the HTTP API of real agents, and the other commands.
 
+mod access;
 mod answers;
 mod backups;
 mod commands;

@@ -1,5 +1,6 @@
 //! No id, token or revision is used again, although the same data comes back twice.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -23,25 +24,40 @@ fn assert_rising(before: &Numbers, after: &Numbers) {
     assert!(wrong.is_empty(), "{wrong:?}");
 }
 
-#[test]
-fn the_numbers_of_an_agent_rise_with_each_restore() {
-    let (mut agent, etcd) = (Single::new(), Single::new().http);
-    let http = agent.http;
+/// One number of each kind. `lock` is a new name.
+fn numbers_of(http: SocketAddr, etcd: SocketAddr, lock: &str) -> Vec<(&'static str, u64)> {
     let number = |node, request: &str, body: &str, field: &str| -> u64 {
         let answer: Value = serde_json::from_str(&ask(node, request, &[], body).body()).unwrap();
         answer.pointer(field).expect(request).to_string().trim_matches('"').parse().unwrap()
     };
-    let numbers = |lock: &str| {
-        let owner = r#"{"owner":"o","ttl_ms":600000}"#;
-        vec![
-            ("job", number(http, "POST /v1/queues/q/jobs", "1", "/id")),
-            ("claim", number(http, "POST /v1/queues/q/claim", owner, "/0/token")),
-            ("job of a new queue", number(http, &format!("POST /v1/queues/{lock}/jobs"), "1", "/id")),
-            ("lock", number(http, &format!("POST /v1/locks/{lock}/acquire"), owner, "/token")),
-            ("key", number(http, "PUT /v1/kv/k", "1", "/revision")),
-            ("etcd", number(etcd, "POST /v3/kv/put", r#"{"key":"YQ=="}"#, "/header/revision")),
-        ]
-    };
+    let owner = r#"{"owner":"o","ttl_ms":600000}"#;
+    vec![
+        ("job", number(http, "POST /v1/queues/q/jobs", "1", "/id")),
+        ("claim", number(http, "POST /v1/queues/q/claim", owner, "/0/token")),
+        ("job of a new queue", number(http, &format!("POST /v1/queues/{lock}/jobs"), "1", "/id")),
+        ("lock", number(http, &format!("POST /v1/locks/{lock}/acquire"), owner, "/token")),
+        ("key", number(http, "PUT /v1/kv/k", "1", "/revision")),
+        ("etcd", number(etcd, "POST /v3/kv/put", r#"{"key":"YQ=="}"#, "/header/revision")),
+    ]
+}
+
+#[test]
+fn the_numbers_of_a_new_cluster_in_memory_are_higher_and_those_on_disks_begin_low() {
+    let (mut agent, etcd) = (Single::new(), Single::new().http);
+    let [first, second, on_disk] = ["true", "true", "false"].map(|in_memory| {
+        let data = if in_memory == "true" { "" } else { "data" };
+        agent.start(&[("ETCD", &etcd.to_string()), ("EPHEMERAL", in_memory), ("DATA", data)]).unwrap();
+        numbers_of(agent.http, etcd, "l")
+    });
+    assert_rising(&first, &second);
+    assert!(on_disk.iter().all(|(_, number)| *number < 100), "{on_disk:?}");
+}
+
+#[test]
+fn the_numbers_of_an_agent_rise_with_each_restore() {
+    let (mut agent, etcd) = (Single::new(), Single::new().http);
+    let http = agent.http;
+    let numbers = |lock: &str| numbers_of(http, etcd, lock);
     let run = |arguments: &[&str]| assert!(Command::new(AGENT).args(arguments).output().unwrap().status.success());
     let [backup, data] = [agent.folder.path().join("backup"), agent.data()].map(|path| path.display().to_string());
     agent.start(&[("ETCD", &etcd.to_string())]).unwrap();

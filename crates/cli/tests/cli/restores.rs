@@ -197,7 +197,7 @@ async fn nothing_is_restored_beside_a_living_cluster_and_only_one_of_two_groups_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_an_explicit_setting_makes_an_empty_node_wait_for_its_target() {
+async fn an_empty_node_waits_for_its_target_unless_it_joins_or_is_told_to_start() {
     let data = tempfile::tempdir().unwrap();
     let target = data.path().join("not mounted");
     let start = |network: &MemoryNetwork, number, starts_empty: &str| {
@@ -211,10 +211,11 @@ async fn only_an_explicit_setting_makes_an_empty_node_wait_for_its_target() {
         tokio::spawn(timeout(2 * PATIENCE, backups.unwrap().unwrap().start(node)))
     };
     let network = MemoryNetwork::new();
-    let mut waiting = start(&MemoryNetwork::new(), 3, "false");
-    let _founder = start(&network, 1, "").await.unwrap().unwrap().unwrap();
-    let _joined = start(&network, 2, "false").await.unwrap().unwrap().unwrap();
-    assert!(timeout(SILENCE, &mut waiting).await.is_err());
+    let mut waiting = start(&MemoryNetwork::new(), 3, "");
+    let _founder = start(&network, 1, "true").await.unwrap().unwrap().unwrap();
+    let _joined = start(&network, 2, "").await.unwrap().unwrap().unwrap();
+    // Beyond the first warning.
+    assert!(timeout(3 * SILENCE, &mut waiting).await.is_err());
 
     std::fs::create_dir(&target).unwrap();
     waiting.await.unwrap().unwrap().unwrap();
@@ -267,12 +268,20 @@ async fn a_backup_that_is_listed_but_cannot_be_opened_prevents_an_empty_cluster(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_target_only_delays_a_first_start() {
-    let data = tempfile::tempdir().unwrap();
-    let backups = Backups::new(data.path().join("unmounted").to_str().unwrap(), KEY).unwrap();
-    let node = shop::node(&MemoryNetwork::new(), data.path(), 1, Serialization::Protobuf).consensus(Raft::nodes(1));
-    let node = timeout(2 * PATIENCE, backups.start(node)).await.unwrap().unwrap();
-    eventually(PATIENCE, "a new cluster", async || node.status().ready).await;
+async fn a_backup_that_is_an_hour_overdue_is_a_problem() {
+    let place = tempfile::tempdir().unwrap();
+    let backups = Backups::new(place.path().to_str().unwrap(), KEY).unwrap().schedule("0 * * * *");
+    // Only the leader could ask for a backup, and it lacks the schedule.
+    let with_backups = move |node, builder: slimcluster::ClusterBuilder| match node {
+        0 => builder.consensus(Raft::initial_names(["n0"])),
+        _ => builder.consensus(Raft::nodes(1).never_votes()).with(backups.clone()),
+    };
+    let mut test = slimcluster::testing::TestCluster::start_with(2, with_backups, |_| async { Ok(()) }).await.unwrap();
+    let cluster = test.node(1).clone();
+    let is_overdue = || cluster.status().problems.iter().any(|problem| problem.name() == "backup_overdue");
+    assert!(!is_overdue());
+    test.advance(Duration::from_secs(3 * 3_600)).await.unwrap();
+    eventually(PATIENCE, "the problem", async || is_overdue()).await;
 }
 
 struct Wrapped {

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use super::AGENT;
+use super::assert_says;
 use super::single::Single;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -84,12 +85,47 @@ fn a_wrong_value_names_its_variable_in_the_first_line() {
 #[test]
 fn a_slip_that_is_no_error_gets_a_warning() {
     let mut agent = Single::new();
-    for slip in [("REQUIRE_TOKENS", "true"), ("NAME", "${HOSTNAME}"), ("CLUSTER", "c # production"), ("CLUSTER", "'c'")]
-    {
+    for slip in [("REQUIRE_TOKENS", "true"), ("NAME", "${HOSTNAME}"), ("BACKUP_KEY", "1")] {
         agent.start(&[slip, ("EPHEMERAL", "true"), ("DATA", "")]).unwrap();
         let is_warning = |line: &str| line.contains("WARN") && line.contains(&format!("SLIMCLUSTER_{}", slip.0));
         assert!(agent.log().lines().any(is_warning), "{}", agent.log());
     }
+}
+
+#[test]
+fn a_slip_that_switches_protection_off_stops_the_start() {
+    let mut agent = Single::new();
+    for (slip, named) in [
+        (("CLUSTER", "c # production"), "a comment"),
+        (("CLUSTER", "c-${STAGE}"), "nothing has replaced"),
+        (("CLUSTER", "'c'"), "spaces or quotes"),
+        (("BACKUP_TARGET", "/mnt"), "SLIMCLUSTER_BACKUP_TARGET"),
+        (("backup", "/mnt"), "SLIMCLUSTER_backup"),
+        (("BAKCUP", "/mnt"), "SLIMCLUSTER_BAKCUP"),
+        (("KEYFILE", "/key"), "for SLIMCLUSTER_KEY_FILE"),
+        (("JION", "true"), "SLIMCLUSTER_JION"),
+    ] {
+        assert_says(agent.start(&[slip]).unwrap_err(), named);
+    }
+    // The refusals have left no trace in the directory.
+    let service =
+        [("BACKUP_SERVICE_HOST", "10.0.0.1"), ("BACKUP_PORT", "tcp://10.0.0.1:80"), ("BACKUP_PORT_80_TCP_ADDR", "a")];
+    agent.start(&service).unwrap();
+    assert!(!agent.log().contains("WARN"), "{}", agent.log());
+}
+
+#[test]
+fn a_doubtful_name_that_the_data_has_keeps_working() {
+    let mut agent = Single::new();
+    let node = slimcluster::Cluster::builder("c-${STAGE}").node_name("a").consensus(slimcluster::Raft::nodes(1));
+    let node = node.transport(slimcluster::MemoryNetwork::new().port(1)).storage(slimcluster::Wal::at(agent.data()));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let cluster = node.handle_signals(false).start().await.unwrap();
+        cluster.kv().put("kept", "1").await.unwrap();
+        cluster.shutdown().await;
+    });
+    agent.start(&[("CLUSTER", "c-${STAGE}")]).unwrap();
+    assert_eq!(agent.ask("GET /v1/kv/kept", &[], "").body(), "1");
 }
 
 #[test]

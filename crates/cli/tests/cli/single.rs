@@ -29,6 +29,14 @@ impl Single {
 
     /// Starts the agent anew, with at most 128 descriptors. The error is its output.
     pub fn start(&mut self, variables: &[(&str, &str)]) -> Result<(), String> {
+        self.start_until(variables, Single::is_ready)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        TcpStream::connect(self.http).is_ok() && self.ask("GET /readyz", &[], "").status == 200
+    }
+
+    pub fn start_until(&mut self, variables: &[(&str, &str)], has_begun: impl Fn(&Self) -> bool) -> Result<(), String> {
         self.kill();
         let (port, http, data) = (self.port.to_string(), self.http.to_string(), self.data().display().to_string());
         let usual =
@@ -39,9 +47,8 @@ impl Single {
         command.env_clear().env("HOME", self.folder.path()).current_dir(self.folder.path());
         command.envs(usual.iter().chain(variables).map(|(name, value)| (format!("SLIMCLUSTER_{name}"), value)));
         let mut process = Process::start(&mut command).unwrap();
-        let is_ready = || TcpStream::connect(self.http).is_ok() && self.ask("GET /readyz", &[], "").status == 200;
         until(PATIENCE, "a ready agent, or its end", || {
-            if is_ready() || process.try_wait().unwrap().is_some() { Ok(()) } else { Err(self.log()) }
+            if has_begun(self) || process.try_wait().unwrap().is_some() { Ok(()) } else { Err(self.log()) }
         });
         if process.try_wait().unwrap().is_some() {
             return Err(self.log());

@@ -97,6 +97,7 @@ impl Fleet {
             self.places[place].name = format!("p{place}");
             self.places[place].notes = pod.clone();
             self.places[place].clock.set_date(EPOCH);
+            self.network.idle_hosts.push(self.places[place].address);
             place
         };
         (0..count).map(add).collect()

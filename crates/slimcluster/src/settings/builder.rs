@@ -400,9 +400,10 @@ impl ClusterBuilder {
                 return Err(slips::without_backups(BACKUP));
             }
             slips::check_no_backup_is_expected(&unread)?;
-            settings.lacks_backups = unread.iter().any(|variable| BACKUP_KEYS.contains(&&*variable.name));
+            settings.lacks_backups = deployment.as_ref().is_some_and(|it| it.has_backup_key)
+                || unread.iter().any(|variable| BACKUP_KEYS.contains(&&*variable.name));
         }
-        slips::check_spelling(&unread, |name| values::unless_empty(name).is_some())?;
+        slips::check_spelling(&unread, |name| values::unless_empty(name).and_then(values::variable).is_some())?;
         if let Some(deployment) = deployment {
             // Apply the operator's variables again, in case the program has overwritten them.
             let only_joins = deployment.joins || deployment.never_votes;

@@ -37,6 +37,7 @@ pub(super) struct Deployment {
     pub initial_names: Option<Vec<String>>,
     /// Whether `SLIMCLUSTER_BACKUP` is set.
     pub wants_backups: bool,
+    pub has_backup_key: bool,
     /// No variable is set, and the values are the defaults for `cargo run`; see `development.rs`.
     pub is_development: bool,
 }
@@ -153,6 +154,7 @@ mod tests {
             ("a method", node(&[("DATA", &new)]).storage(Memory), true),
             ("an empty variable", both(""), false),
             ("a directory that cannot be written", both(&unusable), false),
+            ("the same, and only the program asks for memory", node(&[("DATA", &unusable)]).storage(Memory), true),
             ("the program keeps the data", both(&new).storage(Wal::at(&new)), false),
         ] {
             assert_eq!(builder.finish().is_err(), is_refused, "{case}");
@@ -167,6 +169,14 @@ mod tests {
         for wrong in ["0.0.0.0:9000", "9000:8080", "$HOST:9000", "alpha"] {
             let error = try_node(&[("DATA", "d"), ("ADVERTISE_HTTP", wrong)]).err().unwrap().to_string();
             assert!(error.contains("SLIMCLUSTER_ADVERTISE_HTTP"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_higher_number_of_nodes_counts() {
+        for (variable, in_code) in [("3", 1), ("1", 3)] {
+            let builder = node(&[("NODES", variable), ("DATA", "d")]).consensus(Raft::nodes(in_code));
+            assert_eq!(builder.finish().unwrap().0.consensus.unwrap().node_count, 3);
         }
     }
 

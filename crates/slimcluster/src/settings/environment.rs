@@ -11,7 +11,7 @@ use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 use super::builder::{ClusterBuilder, check_http};
 use super::consensus::Raft;
 use super::deployment::Deployment;
-use super::known_variables::BACKUP;
+use super::known_variables::{BACKUP, BACKUP_KEYS};
 use super::node::PORT_DEFAULT;
 use super::serialization::Serialization;
 use super::variables::*;
@@ -45,7 +45,8 @@ pub(crate) fn builder_from_env() -> Result<ClusterBuilder, StartError> {
 
 /// `development_data` is the data directory of a program that runs under `cargo run` without any variable.
 fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>) -> Result<ClusterBuilder, StartError> {
-    let wants_backups = variable(BACKUP).is_some_and(|text| !values::clean(&text).is_empty());
+    let is_set = |name| variable(name).is_some_and(|text| !values::clean(&text).is_empty());
+    let (wants_backups, has_backup_key) = (is_set(BACKUP), BACKUP_KEYS.into_iter().any(is_set));
     // Record each variable that has a value, so that the node can warn about those that nothing reads.
     let read_names = RefCell::new(Vec::new());
     let variable: Lookup<'_> = &|name| variable(name).inspect(|_| read_names.borrow_mut().push(name));
@@ -150,6 +151,7 @@ fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>)
         raft,
         initial_names: INITIAL_NAMES.read_with(variable, |text| initial_names(text, nodes.unwrap_or_default()))?,
         wants_backups,
+        has_backup_key,
         is_development,
     };
     Ok(advertised(variable, builder)?.of_variables(deployment, read_names.take()))

@@ -90,7 +90,7 @@ use crate::{Cluster, ClusterBuilder, Result};
 /// #     assert_eq!(Uploads::from_env()?.0, PathBuf::from("uploads"));
 /// #     let parent = tempfile::tempdir()?;
 /// #     let node = Cluster::builder("test").transport(slimcluster::MemoryNetwork::new().port(1));
-/// #     let cluster = node.with(Uploads(parent.path().join("new"))).start().await?;
+/// #     let cluster = node.require_token(false).with(Uploads(parent.path().join("new"))).start().await?;
 /// #     let is_missing = |status: &slimcluster::Status| status.problems.iter().any(|it| it.name() == "no_uploads");
 /// #     let (mut status, hang) = (cluster.watch_status(), Duration::from_secs(60));
 /// #     assert!(tokio::time::timeout(hang, status.wait_for(is_missing)).await?.is_some());

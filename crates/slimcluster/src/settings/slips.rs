@@ -26,8 +26,9 @@ pub(super) fn check_spelling(
             strsim::osa_distance(&variable.meant, name) <= mistakes_max && !is_set(name)
         };
         if let Some(meant) = PROTECTIVE.into_iter().find(is_meant) {
-            let remedy = format!("nothing reads {:?}: correct its name, or remove it", variable.name);
-            return Err(StartError::Missing { variable: meant, remedy });
+            let remedy =
+                format!("nothing reads it, and it probably stands for {meant}: correct its name, or remove it");
+            return Err(StartError::option("the variable", &variable.name, remedy));
         }
     }
     Ok(())
@@ -108,4 +109,32 @@ fn refuse_for_new_node(name: &str, problem: &str, settings: &Settings, plug_ins:
         log!(WARN, node = settings.node_name, "{CLUSTER} {name:?} counts as it stands, although {leftover}");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Cluster, Memory, Raft};
+
+    fn heed(nodes: usize, variables: &[(&str, &str)]) -> Result<bool, String> {
+        let node = Cluster::builder("shop").node_name("n1").consensus(Raft::nodes(nodes)).storage(Memory);
+        let (mut settings, plug_ins) = node.finish().unwrap();
+        let unread = |(name, value): &(&str, &str)| {
+            let name = format!("{PREFIX}{name}");
+            UnreadVariable { meant: name.clone(), name, value: (*value).to_owned() }
+        };
+        let unread: Vec<_> = variables.iter().map(unread).collect();
+        heed_unread(&unread, &mut settings, &plug_ins).map_err(|error| error.to_string())?;
+        Ok(settings.consensus.unwrap().may_found)
+    }
+
+    #[test]
+    fn a_program_that_reads_no_variables_still_heeds_those_that_protect_the_data() {
+        assert_eq!(heed(3, &[("CLUSTER", "shop"), ("JOIN", "false")]), Ok(true));
+        assert_eq!(heed(3, &[("JOIN", "true")]), Ok(false));
+        assert!(heed(3, &[("CLUSTER", "staging")]).unwrap_err().contains("make both equal"));
+        assert!(heed(3, &[("DATA", "/data")]).unwrap_err().contains("in memory"));
+        assert_eq!(heed(3, &[("DATA", "/data"), ("EPHEMERAL", "true")]), Ok(true));
+        assert_eq!(heed(1, &[("CLUSTER", "staging"), ("DATA", "/data"), ("JOIN", "true")]), Ok(true));
+    }
 }

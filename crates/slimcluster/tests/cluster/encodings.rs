@@ -179,14 +179,52 @@ fn a_value_comes_back_or_is_refused_and_the_remedy_takes_all_that_json_takes() {
     assert!(refused[&CODEC_MESSAGE_PACK] > 5 * refused[&CODEC_HUMAN_READABLE], "{refused:?}");
 }
 
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Any {
+    Address(IpAddr),
+    Other(serde_json::Value),
+}
+
+/// Keeps and returns the variant that its command chooses.
+#[derive(Default, Serialize, Deserialize)]
+struct Chosen(Option<Any>, Option<IpAddr>);
+
+impl StateMachine for Chosen {
+    type Command = u8;
+    type Reply = (Any, IpAddr);
+
+    fn apply(&mut self, _: &ApplyContext, choice: u8) -> (Any, IpAddr) {
+        let address = [192, 0, 2, 1].into();
+        // The text comes back as an address, in JSON too.
+        let any =
+            [Any::Other(json!([1])), Any::Other(json!("192.0.2.1")), Any::Address(address)][choice as usize].clone();
+        *self = Chosen(Some(any.clone()), Some(address));
+        (any, address)
+    }
+}
+
+#[tokio::test]
+async fn a_reply_or_a_state_that_a_later_variant_would_take_fails_its_check() {
+    let node = Cluster::builder("c").node_name("n1").transport(MemoryNetwork::new().port(1)).require_token(false);
+    let cluster = node.consensus(Raft::nodes(1)).storage(Memory).handle_signals(false).start().await.unwrap();
+    let chosen = cluster.replicate::<Chosen>("chosen").await.unwrap();
+    let ops = cluster.serve_ops("127.0.0.1:0", cluster.admin_router()).await.unwrap();
+    for choice in 0..3 {
+        let reply = chosen.submit(choice).await;
+        assert_eq!(reply.is_err_and(|error| error.to_string().contains("another variant")), choice == 2);
+        let saved = crate::http_common::call(ops, "POST", "/admin/snapshot").await.unwrap();
+        assert_eq!((saved.status == 200, saved.body.contains("another variant")), (choice < 2, choice == 2));
+        // Stored data opens, whatever the check says of it.
+        let mut bytes = Vec::new();
+        let written = chosen.read(|state| (Chosen::ENCODING.write_state)(CODEC_MESSAGE_PACK, state, &mut bytes));
+        written.await.unwrap().unwrap();
+        (Chosen::ENCODING.read_state)(&Bytes::from(bytes)).unwrap();
+    }
+}
+
 #[test]
 fn a_command_that_a_later_variant_would_take_is_refused() {
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[serde(untagged)]
-    enum Any {
-        Address(IpAddr),
-        Other(serde_json::Value),
-    }
     let encoding = Last::<Any>::ENCODING;
     let is_accepted = |codec, command: &Any| {
         (encoding.check_command)(codec, command, &(encoding.encode_command)(codec, command).unwrap()).is_ok()

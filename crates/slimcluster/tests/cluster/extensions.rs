@@ -68,16 +68,13 @@ async fn a_failed_start_keeps_its_error_and_leaves_nothing_running() {
 }
 
 #[tokio::test]
-async fn a_variable_for_backups_is_a_problem_unless_an_extension_claims_it() {
+async fn a_target_for_backups_stops_the_start_unless_an_extension_claims_it() {
     let without_place = node(&[("BACKUP_KEY", "1")]).start().await.unwrap();
     assert!(without_place.status().problems.iter().any(|problem| problem.kind == ProblemKind::NoBackups));
-    for (place, name, is_problem) in [("/b", "other", true), ("/b", "SLIMCLUSTER_BACKUP", false), (" ", "other", false)]
+    for (place, name, is_refused) in [("/b", "other", true), ("/b", "SLIMCLUSTER_BACKUP", false), (" ", "other", false)]
     {
-        let cluster = node(&[("BACKUP", place)]).with(Probe { name, ..Probe::default() }).start().await.unwrap();
-        let problems = status(&cluster, "readiness", |it| it.ready).await.problems;
-        let found = problems.iter().find(|problem| problem.kind == ProblemKind::NoBackups);
-        assert_eq!(found.is_some_and(|it| it.to_string().contains("slimcluster_backup::start(")), is_problem);
-        assert_eq!(cluster.why_not_ready(), None);
+        let started = node(&[("BACKUP", place)]).with(Probe { name, ..Probe::default() }).start().await;
+        assert_eq!(started.is_err_and(|it| it.to_string().contains("slimcluster_backup::start")), is_refused);
     }
 }
 

@@ -26,6 +26,7 @@ async fn serve(network: &MemoryNetwork, port: u16, nodes: usize) -> Served {
         .membership(Swim::local())
         .consensus(patient(Raft::nodes(nodes)))
         .storage(Memory)
+        .require_token(false)
         .handle_signals(false)
         .start()
         .await
@@ -101,8 +102,10 @@ async fn any_node_answers_for_the_cluster_before_it_exists_and_after_its_leader_
         assert_eq!(call(node.http, "GET", "/readyz").await.unwrap().status, 200);
         assert_eq!(call(node.http, "GET", "/add").await.unwrap().status, 405);
     }
-    // The session of a command has the index of a log entry.
-    let fates = (1..50).flat_map(|session| (1..4).map(move |number| format!("/commands/{session}-{number}")));
+    // The session of a command has the index of a log entry, above the base.
+    let base = nodes[0].cluster.recovery_base();
+    let fates =
+        (base + 1..base + 50).flat_map(|session| (1..4).map(move |number| format!("/commands/{session}-{number}")));
     let mut applied = 0;
     for path in fates {
         let answer = call(nodes[0].http, "GET", &path).await.unwrap();
@@ -221,7 +224,7 @@ async fn an_order_reaches_only_the_member_that_it_names() {
     let start = async |port: u16, http: SocketAddr| {
         let builder = Cluster::builder("test").node_name(format!("n{port}")).transport(network.port(port));
         let builder = builder.seeds(["127.0.0.1:1"]).membership(Swim::local()).handle_signals(false);
-        builder.advertise_http(http.to_string()).start().await.unwrap()
+        builder.require_token(false).advertise_http(http.to_string()).start().await.unwrap()
     };
     let nested = async |port| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -242,8 +245,12 @@ async fn an_order_reaches_only_the_member_that_it_names() {
         let answer = call(asked.http, "POST", &format!("/ops/admin/drain?name={name}")).await.unwrap();
         assert!(answer.status == status && answer.body.contains(text), "{name}: {answer:?}");
     };
-    drain("n3", true, 409, "n2 now has the address").await;
-    drain("n4", true, 503, "nothing was done").await;
+    drain("n3", true, 200, r#"{"drained":"n3"}"#).await;
+    drain("n4", true, 200, r#"{"drained":"n4"}"#).await;
+    // Release 0.1.8 passes an order on over HTTP.
+    let answer = call(second.http, "POST", &format!("/ops/admin/drain?id={}", displaced.node_id())).await.unwrap();
+    assert!(answer.status == 409 && answer.body.contains("n2 now has the address"), "{answer:?}");
+    assert_eq!(second.cluster.why_not_ready(), None);
     drain("n2", true, 200, r#"{"drained":"n2"}"#).await;
     displaced.abort().await;
     drain("n3", false, 409, "is dead or has left").await;

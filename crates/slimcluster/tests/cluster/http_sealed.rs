@@ -108,6 +108,7 @@ impl Pair {
             let [own, http] = [ports[at], free_port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
             let advertised = async |to| if has_taps { tap(to, &pair.rig).await } else { to.to_string() };
             let node = Cluster::builder("tapped")
+                .require_token(false)
                 .node_name(format!("n{at}"))
                 .transport(IpTransport::port(own.port()))
                 .advertise(advertised(own).await)
@@ -240,4 +241,20 @@ async fn a_hung_application_gets_no_requests_and_shows_in_health_until_it_answer
     status(&pair.nodes[1], "health", |status| !is_named(status)).await;
     pair.until_forwarding().await;
     pair.stop().await;
+}
+
+#[tokio::test]
+async fn tags_never_take_the_room_that_announces_the_encryption() {
+    let network = slimcluster::MemoryNetwork::new();
+    let node =
+        |port| Cluster::builder("c").node_name("n1").key(KEY).transport(network.port(port)).handle_signals(false);
+    let long = "x".repeat(245);
+    let full = node(1).tag("a", &long).start().await.unwrap();
+    assert!(full.serve("127.0.0.1:0", Router::new()).await.unwrap_err().to_string().contains("unencrypted"));
+
+    let cluster = node(2).start().await.unwrap();
+    let serving = cluster.clone();
+    tokio::spawn(async move { serving.serve("127.0.0.1:0", Router::new()).await });
+    eventually(LONG, "a server", async || cluster.self_node().http.is_some()).await;
+    assert!(cluster.tag("a", &long).is_err() && cluster.tag("a", "short").is_ok());
 }

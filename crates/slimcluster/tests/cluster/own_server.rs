@@ -24,6 +24,7 @@ fn builder(network: &MemoryNetwork, port: u16, nodes: usize) -> ClusterBuilder {
         .membership(Swim::local())
         .consensus(Raft::nodes(nodes))
         .storage(Memory)
+        .require_token(false)
         .handle_signals(false)
 }
 

@@ -42,7 +42,7 @@ async fn each_tick_runs_once_also_when_the_leader_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_fails_is_repeated_and_a_wrong_schedule_is_refused() {
-    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let cluster = alone(&MemoryNetwork::new()).require_token(false).start().await.unwrap();
     let (sent, mut ticks) = tokio::sync::mpsc::unbounded_channel();
     let task = cluster.schedule("flaky", "* * * * * *", move |tick| {
         let sent = sent.clone();
@@ -63,7 +63,7 @@ async fn a_run_that_fails_is_repeated_and_a_wrong_schedule_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_expression_waits_and_an_operator_can_run_it_now() {
-    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let cluster = alone(&MemoryNetwork::new()).require_token(false).start().await.unwrap();
     let (sent, mut ticks) = tokio::sync::mpsc::unbounded_channel();
     let schedule = |cron: &str| {
         let sent = sent.clone();
@@ -155,7 +155,7 @@ async fn a_run_that_hangs_makes_its_schedule_late_on_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_run_of_a_schedule_with_a_start_can_be_abandoned() {
-    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let cluster = alone(&MemoryNetwork::new()).require_token(false).start().await.unwrap();
     let (begun, mut runs) = tokio::sync::mpsc::unbounded_channel();
     let abandon = move |tick: slimcluster::Tick| {
         let begun = begun.clone();
@@ -174,7 +174,7 @@ async fn a_failed_run_of_a_schedule_with_a_start_can_be_abandoned() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_that_is_removed_during_a_run_leaves_no_key() {
-    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let cluster = alone(&MemoryNetwork::new()).require_token(false).start().await.unwrap();
     let (begun, mut runs) = tokio::sync::mpsc::unbounded_channel();
     let run = move |tick: slimcluster::Tick| {
         let (running, is_dropped) = tokio::sync::oneshot::channel::<()>();

@@ -3,7 +3,6 @@ use std::env::var;
 use actix_web::error::ErrorInternalServerError;
 use actix_web::{App, HttpResponse, HttpServer, web};
 use slimcluster::Cluster;
-use slimcluster::metrics::Metrics;
 
 async fn save(cluster: web::Data<Cluster>, note: String) -> actix_web::Result<String> {
     let revision = cluster.kv().put("note", note).await.map_err(ErrorInternalServerError)?;
@@ -17,21 +16,13 @@ async fn ready(cluster: web::Data<Cluster>) -> HttpResponse {
     }
 }
 
-async fn metrics(cluster: web::Data<Cluster>) -> HttpResponse {
-    HttpResponse::Ok().content_type(Metrics::CONTENT_TYPE).body(cluster.metrics().to_string())
-}
-
 #[tokio::main]
 async fn main() -> slimcluster::Result<()> {
     let cluster = Cluster::from_env()?.start().await?;
     cluster.serve_ops(var("OPS_ADDRESS").unwrap_or("127.0.0.1:9090".into()), cluster.admin_router()).await?;
     let data = web::Data::new(cluster.clone());
     let app = move || {
-        App::new()
-            .app_data(data.clone())
-            .route("/note", web::put().to(save))
-            .route("/readyz", web::get().to(ready))
-            .route("/metrics", web::get().to(metrics))
+        App::new().app_data(data.clone()).route("/note", web::put().to(save)).route("/readyz", web::get().to(ready))
     };
     let server = HttpServer::new(app)
         .shutdown_signal(cluster.stopping()) // instead of the signal handlers of actix-web

@@ -38,7 +38,7 @@ fn a_node_waits_for_the_address_or_name_that_it_was_given() {
         (ADDRESS, "BIND=0.0.0.0 ADVERTISE=alpha:60001", NAME, ADVERTISED),
         ("", "HTTP=10.9.0.1:8081", ADDRESS, "HTTP on 10.9.0.1:8081"),
         ("", "HTTP=[fd09::1]:8081", TENTATIVE, "HTTP on [fd09::1]:8081"),
-        ("", "ETCD=http://alpha:2379", "echo 127.0.0.1 alpha >> hosts", "127.0.0.1:2379"),
+        ("", "ETCD=http://alpha:2379 ETCD_USER=root:secret", "echo 127.0.0.1 alpha >> hosts", "127.0.0.1:2379"),
     ]);
 }
 

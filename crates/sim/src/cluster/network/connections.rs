@@ -223,7 +223,7 @@ impl Network {
         let target = connection.target;
         let Some(listener) = self.listeners.get(&target).copied() else {
             // Either a machine at this address refuses, or no machine has the address and nothing answers.
-            if self.rng.chance(1, 2) {
+            if self.rng.chance(1, 2) || self.idle_hosts.contains(&target) {
                 let at = now + self.latency();
                 self.sent.push((at, Packet::Broken(id, 0, REFUSED)));
             }

@@ -84,6 +84,8 @@ pub struct Network {
     pub rejects: bool,
     pub(super) paths: Paths,
     pub(super) listeners: BTreeMap<SocketAddr, Endpoint>,
+    /// The machines that are up, and on which no process has started yet. They refuse every connection.
+    pub idle_hosts: Vec<SocketAddr>,
     /// Indexed by place. A machine without power does not even refuse connections.
     pub(super) powered: Vec<bool>,
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
@@ -110,6 +112,7 @@ impl Network {
             rejects: false,
             paths,
             listeners: BTreeMap::new(),
+            idle_hosts: Vec::new(),
             powered: vec![true; places],
             connections: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -130,6 +133,7 @@ impl Network {
         self.powered[endpoint.place] = true;
         self.listeners.retain(|_, listener| listener.place != endpoint.place);
         self.listeners.insert(address, endpoint);
+        self.idle_hosts.retain(|idle| *idle != address);
     }
 
     /// A process has ended. Its kernel resets the connections, unless the power is lost too.

@@ -44,9 +44,9 @@ impl Cluster {
     /// # async fn main() -> Result<(), slimcluster::BoxError> {
     /// # let test = slimcluster::testing::TestCluster::start(1, |_| async { Ok(()) }).await?;
     /// # let cluster = test.node(0).clone();
-    /// let partner = cluster.rate_limit("partner-api", 1, Duration::from_secs(3_600));
-    /// partner.acquire().await?; // waits for a permit
-    /// assert!(!partner.try_acquire().await?);
+    /// let reminders = cluster.rate_limit("reminders/anna", 1, Duration::from_secs(3_600));
+    /// reminders.acquire().await?; // waits for a permit
+    /// assert!(!reminders.try_acquire().await?);
     /// # Ok(())
     /// # }
     /// ```

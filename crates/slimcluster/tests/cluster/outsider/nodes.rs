@@ -141,7 +141,8 @@ pub async fn run_if_told() {
         .membership(Swim::local())
         // The attacker and all nodes share one machine. A shorter time would measure how busy it is.
         .consensus(Raft::nodes(3).election_timeout(Duration::from_secs(2)..Duration::from_secs(4)))
-        .storage(Memory);
+        .storage(Memory)
+        .require_token(false);
     let cluster = cluster.start().await.unwrap();
     let said = cluster.replicate::<Said>("said").await.unwrap();
     let say = async move || said.submit(SECRET.to_owned()).await.map(|count| count.to_string());
