@@ -36,7 +36,8 @@ impl Programs {
         let path = self.0.get(name).filter(|path| path.exists());
         let mut command = Command::new(path.ok_or_else(|| format!("the program {name} is gone: restore it"))?);
         crate::remove_variables(&mut command, &["SLIMCLUSTER_", "RUST_LOG"]);
-        command.args(words).stdin(Stdio::null());
+        // The nodes have no cluster key, and so no API token.
+        command.args(words).env("SLIMCLUSTER_REQUIRE_TOKEN", "false").stdin(Stdio::null());
         Ok(command)
     }
 }

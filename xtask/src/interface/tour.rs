@@ -218,6 +218,7 @@ fn two_nodes(session: &mut Session<'_>) -> Result<()> {
         let mut other = session.start(AGENT, name, &format!("--nodes 1 --no-vote --seeds 127.0.0.1:{}", node.port))?;
         node.wait("GET /cluster", |answer| list(&answer.json()["learners"]).any(|learner| learner == name))?;
         other.wait("GET /cluster", |answer| answer.json()["leader"] == "n2")?;
+        session.request(&other, "GET /cluster/nodes", "")?;
         session.request(&other, "POST /admin/drain", "")?;
         session.request(&other, "GET /readyz", "")?;
         session.command("a learner", "slimcluster drain --json", &[(URL, &other.http)])?;

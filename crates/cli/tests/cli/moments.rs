@@ -90,7 +90,9 @@ fn sums_up_to(last: u64) -> [u64; 4] {
 }
 
 fn alone(directory: &Path) -> ClusterBuilder {
-    shop::node(&MemoryNetwork::new(), directory, 1, Serialization::Protobuf).consensus(Raft::nodes(1))
+    shop::node(&MemoryNetwork::new(), directory, 1, Serialization::Protobuf)
+        .consensus(Raft::nodes(1))
+        .require_token(false)
 }
 
 fn in_folder(folder: &Path) -> Backups {
@@ -104,7 +106,11 @@ async fn a_hundred_moments_equal_the_history_after_kills_elections_and_an_outage
     let (data, network, is_away) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(), Arc::<AtomicBool>::default());
     let backups = on_s3("s3://backups/shop", server.behind_proxy(0, Arc::clone(&is_away)), "secret").ship_log(REACH);
     let start = |at: usize| {
-        Service::start(shop::node(&network, data.path(), at as u16 + 1, Serialization::Protobuf).with(backups.clone()))
+        Service::start(
+            shop::node(&network, data.path(), at as u16 + 1, Serialization::Protobuf)
+                .require_token(false)
+                .with(backups.clone()),
+        )
     };
     let mut nodes: [Service; 3] = tokio::join!(start(0), start(1), start(2)).into();
     nodes[0].db.migrated().await.unwrap();
@@ -237,8 +243,11 @@ async fn deleted_rows_come_back_while_the_cluster_runs() {
 async fn three_nodes_that_stop_together_ship_their_last_writes_and_a_restore_replaces_old_files() {
     let (data, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new());
     let backups = in_folder(data.path());
-    let start =
-        |at| Service::start(shop::node(&network, data.path(), at, Serialization::Protobuf).with(backups.clone()));
+    let start = |at| {
+        Service::start(
+            shop::node(&network, data.path(), at, Serialization::Protobuf).require_token(false).with(backups.clone()),
+        )
+    };
     let nodes: [Service; 3] = tokio::join!(start(1), start(2), start(3)).into();
     nodes[0].db.migrated().await.unwrap();
     nodes[0].shipped(&backups).await;

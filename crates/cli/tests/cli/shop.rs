@@ -49,7 +49,6 @@ pub fn node(network: &MemoryNetwork, directory: &Path, number: u16, serializatio
         .storage(Wal::at(directory.join(format!("n{number}"))))
         .serialization(serialization)
         .request_timeout(std::time::Duration::from_secs(30))
-        .require_token(false)
         .handle_signals(false)
 }
 

@@ -44,7 +44,7 @@ pub trait EncodedState {
     /// Reads the state from its beginning.
     fn open(&self) -> Box<dyn Read + '_>;
 
-    /// The [number of compact forms](count_compact_forms) in the original. Only the node that has written it knows it.
+    /// The number of compact forms in the original. Only the node that has written it knows it.
     fn compact_forms(&self) -> Option<u64> {
         None
     }
