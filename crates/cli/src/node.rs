@@ -145,7 +145,10 @@ impl Node {
             }
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
-                format!("{url} does not serve this: its program must merge cluster.{router}() into its router")
+                format!(
+                    "{url} does not serve this: its program must merge cluster.{router}() into its router, and \
+                     the port of SLIMCLUSTER_OPS has only the status"
+                )
             }
             // A node's own errors have exactly one line, so this one comes from a proxy.
             413 if text.lines().count() != 1 => {

@@ -86,6 +86,8 @@ impl NodeProcess {
             (variables::SEEDS.name, all.join(",").into()),
             (variables::HTTP.name, http.to_string().into()),
             ("OPS_ADDRESS", ops.to_string().into()),
+            // The nodes cannot share the port in the developer's environment.
+            (variables::OPS.name, "".into()),
             // A developer may ask for tokens, to try them.
             (variables::REQUIRE_TOKEN.name, required.unwrap_or_else(|| "false".into())),
         ];

@@ -85,7 +85,7 @@ fn a_wrong_value_names_its_variable_in_the_first_line() {
 #[test]
 fn a_slip_that_is_no_error_gets_a_warning() {
     let mut agent = Single::new();
-    for slip in [("REQUIRE_TOKENS", "true"), ("NAME", "${HOSTNAME}"), ("BACKUP_KEY", "1")] {
+    for slip in [("MEMORY_LIMITS", "1GiB"), ("NAME", "${HOSTNAME}"), ("BACKUP_KEY", "1")] {
         agent.start(&[slip, ("EPHEMERAL", "true"), ("DATA", "")]).unwrap();
         let is_warning = |line: &str| line.contains("WARN") && line.contains(&format!("SLIMCLUSTER_{}", slip.0));
         assert!(agent.log().lines().any(is_warning), "{}", agent.log());
@@ -103,6 +103,9 @@ fn a_slip_that_switches_protection_off_stops_the_start() {
         (("backup", "/mnt"), "SLIMCLUSTER_backup"),
         (("BAKCUP", "/mnt"), "SLIMCLUSTER_BAKCUP"),
         (("KEYFILE", "/key"), "for SLIMCLUSTER_KEY_FILE"),
+        (("CLUSTER_KEY", "secret"), "for SLIMCLUSTER_KEY:"),
+        (("JOIN_ONLY", "true"), "SLIMCLUSTER_JOIN_ONLY"),
+        (("REQUIRE_TOKENS", "true"), "for SLIMCLUSTER_REQUIRE_TOKEN:"),
         (("JION", "true"), "SLIMCLUSTER_JION"),
     ] {
         assert_says(agent.start(&[slip]).unwrap_err(), named);
@@ -110,6 +113,7 @@ fn a_slip_that_switches_protection_off_stops_the_start() {
     // The refusals have left no trace in the directory.
     let service =
         [("BACKUP_SERVICE_HOST", "10.0.0.1"), ("BACKUP_PORT", "tcp://10.0.0.1:80"), ("BACKUP_PORT_80_TCP_ADDR", "a")];
+    agent.start(&[("KEY", &"ab".repeat(32)), ("KEY_FILE2", "/key")]).unwrap();
     agent.start(&service).unwrap();
     assert!(!agent.log().contains("WARN"), "{}", agent.log());
 }

@@ -18,8 +18,6 @@ use crate::peers::links::ADDRESSES_MAX;
 pub(super) struct SilentSeeds {
     /// The addresses of others in the latest answer of discovery. `None` before the first answer.
     listed: Option<Vec<SocketAddr>>,
-    /// The answer also has the address of this node, so it probably lists all nodes.
-    lists_this_node: bool,
     /// The links have some seeds only to dial them for this part.
     is_dialling: bool,
 }
@@ -30,7 +28,6 @@ impl SilentSeeds {
         let is_usable = |seed: &SocketAddr| seed.ip().to_canonical().is_ipv4() == own.ip().to_canonical().is_ipv4();
         let others = addresses.iter().copied().filter(|seed| *seed != own && is_usable(seed));
         self.listed = Some(others.take(ADDRESSES_MAX).collect());
-        self.lists_this_node = addresses.contains(&own);
         self.consult(cx);
     }
 
@@ -59,7 +56,7 @@ impl SilentSeeds {
             cx.links_mut().add_addresses(now, silent.iter().copied());
         }
         // Nodes in memory cannot remember that a lost host had no vote. But too few hosts cannot have a leader.
-        let is_minority = cx.is_in_memory() && self.lists_this_node && silent.len() < majority;
+        let is_minority = cx.is_in_memory() && silent.len() < majority;
         let unheard = if silent.is_empty() || is_minority { Unheard::None } else { Unheard::Seeds(silent) };
         cx.feed_bootstrap(bootstrap::Input::Unheard(unheard));
     }

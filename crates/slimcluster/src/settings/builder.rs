@@ -403,7 +403,7 @@ impl ClusterBuilder {
             settings.lacks_backups = deployment.as_ref().is_some_and(|it| it.has_backup_key)
                 || unread.iter().any(|variable| BACKUP_KEYS.contains(&&*variable.name));
         }
-        slips::check_spelling(&unread, |name| values::unless_empty(name).and_then(values::variable).is_some())?;
+        slips::check_spelling(&unread, &settings)?;
         if let Some(deployment) = deployment {
             // Apply the operator's variables again, in case the program has overwritten them.
             let only_joins = deployment.joins || deployment.never_votes;

@@ -3,27 +3,40 @@
 
 use slimcluster_core::Durability;
 
-use super::known_variables::{BACKUP, BACKUP_KEYS, PREFIX, UnreadVariable};
+use super::known_variables::{BACKUP, BACKUP_KEYS, UnreadVariable};
 use super::node::{PlugIns, Settings};
 use super::values;
-use super::variables::{CLUSTER, DATA, EPHEMERAL, INITIAL_NAMES, JOIN, KEY, KEY_FILE};
+use super::variables::{CLUSTER, DATA, EPHEMERAL, INITIAL_NAMES, JOIN, KEY, KEY_FILE, NO_VOTE, REQUIRE_TOKEN};
 use crate::error::StartError;
 use crate::log;
 use crate::storage::StagedRestore;
 
 /// The variables whose absence lets a node start with less protection.
-const PROTECTIVE: [&str; 6] =
-    [BACKUP, "SLIMCLUSTER_BACKUP_LOG", INITIAL_NAMES.name, JOIN.name, KEY.name, KEY_FILE.name];
+const PROTECTIVE: [&str; 8] = [
+    NO_VOTE.name,
+    REQUIRE_TOKEN.name,
+    BACKUP,
+    "SLIMCLUSTER_BACKUP_LOG",
+    INITIAL_NAMES.name,
+    JOIN.name,
+    KEY.name,
+    KEY_FILE.name,
+];
 
-/// Refuses a variable that is probably a protective one with a typing error. `is_set` knows the variables that exist.
-pub(super) fn check_spelling(
-    unread: &[UnreadVariable],
-    is_set: impl Fn(&'static str) -> bool,
-) -> Result<(), StartError> {
-    for variable in unread.iter().filter(|variable| !BACKUP_KEYS.contains(&&*variable.name)) {
+/// Refuses a variable that stands for a protective one, by one typing error or by its main word, unless the node has
+/// that protection.
+pub(super) fn check_spelling(unread: &[UnreadVariable], settings: &Settings) -> Result<(), StartError> {
+    let is_in_force = |name| {
+        values::unless_empty(name).and_then(values::variable).is_some()
+            || settings.has_key() && [KEY.name, KEY_FILE.name, REQUIRE_TOKEN.name].contains(&name)
+    };
+    // A program that does not call `Cluster::from_env` leaves variables unread that are spelled correctly.
+    for variable in unread.iter().filter(|variable| !PROTECTIVE.contains(&&*variable.name)) {
+        let has_word = |word| variable.meant.split('_').any(|own| own == word);
+        let is_key = has_word("KEY") && !has_word("BACKUP") && !has_word("ETCD");
         let is_meant = |name: &&'static str| {
-            let mistakes_max = if name.len() - PREFIX.len() < 6 { 1 } else { 2 };
-            strsim::osa_distance(&variable.meant, name) <= mistakes_max && !is_set(name)
+            let is_alike = *name == KEY.name && is_key || *name == JOIN.name && has_word("JOIN");
+            (is_alike || strsim::osa_distance(&variable.meant, name) <= 1) && !is_in_force(*name)
         };
         if let Some(meant) = PROTECTIVE.into_iter().find(is_meant) {
             let remedy =
@@ -120,7 +133,7 @@ mod tests {
         let node = Cluster::builder("shop").node_name("n1").consensus(Raft::nodes(nodes)).storage(Memory);
         let (mut settings, plug_ins) = node.finish().unwrap();
         let unread = |(name, value): &(&str, &str)| {
-            let name = format!("{PREFIX}{name}");
+            let name = format!("SLIMCLUSTER_{name}");
             UnreadVariable { meant: name.clone(), name, value: (*value).to_owned() }
         };
         let unread: Vec<_> = variables.iter().map(unread).collect();

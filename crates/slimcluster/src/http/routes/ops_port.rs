@@ -6,11 +6,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use axum::{Extension, Router};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::sync::oneshot;
 
 use crate::base::boxed::SyncBoxFuture;
-use crate::base::spawn::boxed;
 use crate::driver::{Shared, StopPhase};
 use crate::http::server::serve::{bind, serve_until};
 use crate::settings::variables::OPS;
@@ -55,7 +56,18 @@ impl OpsPort {
         *node = Arc::downgrade(cluster.shared());
         let listener = self.listener.try_clone()?;
         listener.set_nonblocking(true)?;
-        cluster.spawn_ops_server(TcpListener::from_std(listener)?, Router::new()).map(drop)
+        let server = cluster.ops_server(listener.local_addr()?, Router::new())?;
+        // The program may have no runtime yet, or one that ends after the start.
+        let serve = move || -> io::Result<()> {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async {
+                server(TcpListener::from_std(listener)?).await;
+                Ok(())
+            })
+        };
+        let serve = move || serve().unwrap_or_else(|error| log!(WARN, "the port of {OPS} is not served: {error}"));
+        std::thread::Builder::new().name("ops-port".to_owned()).spawn(serve)?;
+        Ok(())
     }
 }
 
@@ -91,11 +103,17 @@ impl Cluster {
                 format!("the address {address} for operators cannot be bound: {error}; {remedy}"),
             )
         })?;
-        self.spawn_ops_server(listener, more)
+        let bound = listener.local_addr()?;
+        tokio::spawn(self.ops_server(bound, more)?(listener));
+        Ok(bound)
     }
 
-    fn spawn_ops_server(&self, listener: TcpListener, more: Router) -> Result<SocketAddr> {
-        let bound = listener.local_addr()?;
+    /// Advertises the port, and returns the function that serves it.
+    fn ops_server(
+        &self,
+        bound: SocketAddr,
+        more: Router,
+    ) -> Result<impl FnOnce(TcpListener) -> BoxFuture<'static, ()> + Send + use<>> {
         let node = self.node_name();
         match reachable(bound, self.self_node().address) {
             Some(advertised) => {
@@ -109,8 +127,8 @@ impl Cluster {
         let app = self.unowned().ops_router().fallback_service(more).layer(Extension(OnOpsPort));
         let shared = Arc::clone(self.shared());
         // Serve until the very end, so that health checks get responses during the whole shutdown.
-        tokio::spawn(boxed(serve_until(listener, app, async move { shared.stop().reached(StopPhase::Ended).await })));
-        Ok(bound)
+        let ended = async move { shared.stop().reached(StopPhase::Ended).await };
+        Ok(|listener| serve_until(listener, app, ended).boxed())
     }
 
     /// Runs `work`, and serves [`Cluster::ops_router`] at `SLIMCLUSTER_HTTP` meanwhile, if the node has read that

@@ -4,6 +4,7 @@
 //! an API token. A node of release 0.1.8 has no handler for them. Its status is open over HTTP, and a command reaches
 //! it only if the token stays encrypted on the way.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -15,7 +16,8 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use slimcluster_core::peers::topics::BYTES_MAX;
-use tokio::task::JoinSet;
+use tokio::sync::Mutex;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
 use super::admin::NodeCommand;
@@ -71,14 +73,20 @@ impl Outcome {
 }
 
 impl Cluster {
-    /// Registers the handlers. They run on the program's runtime, because the status calls code of extensions.
+    /// Registers the handlers. They run on the node's runtime, because that of the program may end after the start.
     pub(crate) fn answer_other_nodes(&self) {
-        // The node has only just started, so the topics are free.
-        let cluster = self.unowned();
-        let _ = self.answer(STATUS, move |_, _| std::future::ready(cluster.view_for_peer()));
+        let (cluster, turn) = (self.unowned(), Arc::new(Mutex::new(())));
+        self.answer_on_node(STATUS, move || {
+            let (cluster, turn) = (cluster.clone(), Arc::clone(&turn));
+            async move {
+                // The status calls code of extensions, which may block. That must take only one thread.
+                let _turn = turn.lock().await;
+                spawn_blocking(move || cluster.view_for_peer()).await.unwrap_or_default()
+            }
+        });
         for command in [NodeCommand::Drain, NodeCommand::Snapshot] {
             let cluster = self.unowned();
-            let _ = self.answer(command.topic(), move |_, _| {
+            self.answer_on_node(command.topic(), move || {
                 let cluster = cluster.clone();
                 async move { Outcome::encode(command.run(&cluster).await).await }
             });

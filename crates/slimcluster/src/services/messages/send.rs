@@ -108,6 +108,20 @@ impl Cluster {
         self.services().topics.answer(checked_topic(topic)?, Box::new(start))
     }
 
+    /// Like [`Cluster::answer`], for a handler of the library, which runs on the node's thread and must not block it.
+    #[cfg(feature = "http")]
+    pub(crate) fn answer_on_node<F>(&self, topic: &str, handler: impl Fn() -> F + Send + 'static)
+    where
+        F: Future<Output = Vec<u8>> + Send + 'static,
+    {
+        let start = move |_, _| {
+            let answer = handler();
+            tokio::spawn(boxed(async move { answer.await.into() }))
+        };
+        // The node has only just started, so the topic is free.
+        let _ = self.services().topics.answer(topic.to_owned(), Box::new(start));
+    }
+
     /// Checks the size, the topic, the recipient, and that the cluster is small enough for a connection to each member.
     fn checked(&self, to: Option<NodeId>, topic: &str, bytes: Bytes) -> Result<(String, Bytes), MessageError> {
         if bytes.len() > BYTES_MAX {

@@ -21,7 +21,7 @@ function ask({ title, text, yes, field = false, error = '' }) {
 }
 
 async function askToken(error) {
-  const text = 'The command "slimcluster token" prints it. This tab keeps it until you close it.';
+  const text = 'The command "slimcluster token" prints it, and "--scope monitor" one that only shows the page. This tab keeps it until you close it.';
   const token = await ask({ title: 'Operator token', text, yes: 'Use it', field: true, error });
   if (token) {
     sessionStorage.setItem('token', token);
