@@ -209,9 +209,8 @@ pub struct Written {
     pub(super) needs: RequiredCommands,
     store: Arc<dyn SnapshotStore>,
     /// The machines whose states are in the snapshot, and not read back yet.
-    unchecked: Vec<(MachineId, Arc<dyn Machine>)>,
-    /// The number of compact forms in the state of each machine.
-    compact_forms: VecMap<MachineId, u64>,
+    /// Each has the number of compact forms in its state.
+    unchecked: Vec<(MachineId, Arc<dyn Machine>, u64)>,
 }
 
 /// The result of [`Written::read_back`] for one machine.
@@ -238,7 +237,7 @@ impl NewSnapshot {
             Source::Machine(machine) if machine.has_background_checks() => Some((*id, Arc::clone(machine))),
             _ => None,
         };
-        let unchecked = sources.iter().flat_map(VecMap::iter).filter_map(machine).collect();
+        let machines: Vec<_> = sources.iter().flat_map(VecMap::iter).filter_map(machine).collect();
         let mut compact_forms = VecMap::new();
         let bytes = sources.and_then(|sources| {
             let mut writer = PieceWriter::new(&*store, baseline.last.index);
@@ -247,7 +246,9 @@ impl NewSnapshot {
             writer.failure.take().map_or(written, |failure| Err(unwritable(io::Error::other(failure))))?;
             writer.finish().map_err(unwritable)
         });
-        Written { baseline, bytes, needs: replicated.last_on_disk_by_name(), store, unchecked, compact_forms }
+        let with_count = |(id, machine)| (id, machine, compact_forms.get(&id).copied().unwrap_or(0));
+        let unchecked = machines.into_iter().map(with_count).collect();
+        Written { baseline, bytes, needs: replicated.last_on_disk_by_name(), store, unchecked }
     }
 }
 
@@ -269,11 +270,11 @@ impl Written {
             return Vec::new();
         };
         let mut results = Vec::new();
-        for (id, machine) in machines {
+        for (id, machine, compact_forms) in machines {
             let (Some(state), Some(info)) = (states.get(&id), replicated.machines.get(&id)) else { continue };
             let has_room = RefCell::new(&mut *has_room);
             let may_continue = || has_room.borrow_mut()(&info.name, state.bytes);
-            let written = WrittenState { state, compact_forms: self.compact_forms.get(&id).copied().unwrap_or(0) };
+            let written = WrittenState { state, compact_forms };
             let guarded = GuardedState::new(&written, CHUNK_BYTES, may_continue);
             let check = may_continue().then(|| catch_panic(|| machine.check_state(&guarded)));
             let result = if let Some(check) = check
