@@ -63,9 +63,9 @@ struct Options {
     /// The absolute path of `torture-node`, built with the last release.
     #[arg(long)]
     release: PathBuf,
-    /// The release has the old engine of SQL, so the upgrade ends with a conversion.
+    /// The service of release 0.1.2. It founds the cluster, so that the release has a database that is not converted.
     #[arg(long)]
-    converts: bool,
+    founder: Option<PathBuf>,
     /// A seed that fails leaves its history, logs and disks here.
     #[arg(long)]
     folder: PathBuf,
@@ -78,8 +78,8 @@ fn main() -> ExitCode {
     let result = match Arguments::parse() {
         Arguments { command: Some(Command::Bench(options)), .. } => bench::run(&options),
         Arguments { command: Some(Command::Zones(options)), .. } => zones::run(&options),
-        Arguments { options: Some(Options { isolated: Some(seed), release, converts, .. }), .. } => {
-            isolation::check().and_then(|()| trial::run(seed, release, converts))
+        Arguments { options: Some(Options { isolated: Some(seed), release, founder, .. }), .. } => {
+            isolation::check().and_then(|()| trial::run(seed, release, founder.as_deref()))
         }
         Arguments { options, .. } => run_seeds(&options.expect("clap requires a command or options")),
     };

@@ -27,28 +27,34 @@ struct Trial {
     ways: &'static [Way],
 }
 
-pub fn run(seed: u64, release: PathBuf, converts: bool) -> Result<()> {
+pub fn run(seed: u64, release: PathBuf, founder: Option<&Path>) -> Result<()> {
     note(format!("seed {seed}"));
     let plan = if is_control() { Plan::control() } else { Plan::of(seed) };
     let mut trial =
         Trial { cluster: Cluster::new()?, history: History::open()?, rng: Rng::with_seed(!seed), ways: &[] };
-    let completed = trial.follow(&plan, &release, converts);
+    let completed = trial.follow(&plan, &release, founder);
     let killed = trial.cluster.kill_all();
     let judged = checks::judge(trial.history.read()?, completed.is_ok());
     completed.and(killed).and(judged).and(trial.cluster.nodes.iter().try_for_each(|node| node.check_log()))
 }
 
 impl Trial {
-    fn follow(&mut self, plan: &Plan, release: &Path, converts: bool) -> Result<()> {
+    fn follow(&mut self, plan: &Plan, release: &Path, founder: Option<&Path>) -> Result<()> {
         for node in &mut self.cluster.nodes {
             if plan.begins_with_release {
-                node.program = release.to_owned();
+                node.program = founder.unwrap_or(release).to_owned();
             }
             node.start()?;
         }
         if plan.begins_with_release {
-            let ways = if converts { &[Way::Database] } else { ALL_WAYS };
-            self.under_load(ways, |trial| trial.upgrade(release, converts))?;
+            if founder.is_some() {
+                self.under_load(&[Way::Database], |trial| {
+                    sleep(FOUNDING);
+                    (0..NODES).try_for_each(|number| trial.deploy(number, release))
+                })?;
+            }
+            let ways = if founder.is_some() { &[Way::Database] } else { ALL_WAYS };
+            self.under_load(ways, |trial| trial.upgrade(release))?;
         }
         let backup_began = self.under_load(ALL_WAYS, |trial| {
             plan.before_restore.iter().try_for_each(|round| trial.strike(round))?;
@@ -73,11 +79,9 @@ impl Trial {
     }
 
     /// Goes to this build, back to the release, and forward again. A fault strikes each mixed cluster.
-    fn upgrade(&mut self, release: &Path, converts: bool) -> Result<()> {
+    fn upgrade(&mut self, release: &Path) -> Result<()> {
         sleep(FOUNDING);
-        // The drivers link another SQLite, which a database of 0.1.2 accepts only after its conversion.
-        let drivers = program("torture-drivers")?;
-        let current = if converts { program("torture-node")? } else { drivers.clone() };
+        let current = program("torture-drivers")?;
         for (build, fault) in [(&*current, Fault::Kill), (release, Fault::Pause), (&*current, Fault::Deaf)] {
             note(format!("all nodes change to {}", if build == release { "the release" } else { "this build" }));
             let struck_at = self.rng.usize(..NODES - 1);
@@ -89,12 +93,7 @@ impl Trial {
                 }
             }
         }
-        if !converts {
-            return Ok(());
-        }
-        note("the database is converted".to_owned());
-        self.cluster.wait_until(|cluster| cluster.change(0, "convert?name=lists"))?;
-        (0..NODES).try_for_each(|number| self.deploy(number, &drivers))
+        Ok(())
     }
 
     fn deploy(&mut self, number: usize, build: &Path) -> Result<()> {

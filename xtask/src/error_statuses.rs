@@ -1,44 +1,40 @@
 //! Each variant of a public error must stand in the test of HTTP responses, or a new one could get a wrong status
-//! unnoticed. The variants come from the listings in `compatibility/interface`.
+//! unnoticed.
 
 use std::collections::BTreeSet;
 
-use crate::reference::listings;
+use crate::rules::{self, Tree};
 
 const TEST: &str = include_str!("../../crates/cli/tests/cli/errors.rs");
-/// The variants that begin so have no status of their own. They wrap another error, are never returned, or do not occur
-/// in a request.
-const EXEMPT: &[&str] = &[
-    "slimcluster::Error::",
-    "slimcluster::LeaveError::Voter",
-    "slimcluster::ReplicateError::",
-    "slimcluster::StartError::",
-    "slimcluster::disk::",
-    "slimcluster::storage::",
-    "slimcluster::testing::",
-    "slimcluster_backup::",
-    "slimcluster_etcd::",
-    "slimcluster_sim::",
-    // No crate exports these types.
-    "_::",
+/// The errors of these files and folders can reach a request.
+const SOURCES: &[&str] = &[
+    "crates/core/src/peers/message.rs",
+    "crates/queue/src/",
+    "crates/slimcluster/src/error/operations.rs",
+    "crates/slimcluster/src/replicated/",
+    "crates/slimcluster/src/services/",
+    "crates/sqlite/src/",
+    "crates/vfs/src/",
 ];
+/// These occur only during the start.
+const EXEMPT: &[&str] = &["ReplicateError", "StartError"];
 
-fn untested<'a>(listings: &'a str, test: &str) -> BTreeSet<&'a str> {
-    let errors: Vec<&str> = listings.lines().filter_map(|line| line.strip_suffix(" has impl error::Error")).collect();
-    let items = listings.lines().filter_map(|line| Some(line.split_once(" has ")?.0));
-    let lacks_test = |item: &&str| {
-        let Some((error, variant)) = item.rsplit_once("::") else { return false };
-        let name = error.rsplit("::").next().unwrap_or(error);
-        errors.contains(&error) && !test.contains(&format!("{name}::{variant}"))
-    };
-    items.filter(|item| !EXEMPT.iter().any(|start| item.starts_with(start))).filter(lacks_test).collect()
+fn untested(tree: &Tree, test: &str) -> BTreeSet<String> {
+    let texts = tree.iter().filter(|(path, _)| SOURCES.iter().any(|source| path.starts_with(source)));
+    let items = texts.flat_map(|(_, text)| text.split("thiserror::Error)]").skip(1));
+    let enums = items.filter_map(|item| item.split("\n}").next()?.split_once("\npub enum ")?.1.split_once(" {"));
+    let variants = enums.filter(|(name, _)| !EXEMPT.contains(name)).flat_map(|(name, body)| {
+        let words = body.lines().filter_map(|line| line.strip_prefix("    ")?.split([' ', '(', ',']).next());
+        words.filter(|word| word.starts_with(char::is_uppercase)).map(move |variant| format!("{name}::{variant}"))
+    });
+    variants.filter(|variant| !test.contains(variant)).collect()
 }
 
 #[test]
 fn the_response_of_each_variant_is_tested() {
-    let listings = listings();
-    assert_eq!(untested(&listings, TEST), BTreeSet::new());
+    let tree = rules::repository();
+    assert_eq!(untested(&tree, TEST), BTreeSet::new());
 
     let without_one = TEST.replace("WriteError::Full", "");
-    assert_eq!(untested(&listings, &without_one), BTreeSet::from(["slimcluster::WriteError::Full"]));
+    assert_eq!(untested(&tree, &without_one), BTreeSet::from(["WriteError::Full".to_owned()]));
 }

@@ -35,20 +35,21 @@ const SLIMCLUSTER: Layers = Layers {
         "http/",
         "start.rs",
         "prelude.rs",
+        "internal.rs",
         "testing/",
         "contract/",
     ],
     exceptions: &[
         ("error/any.rs", "replicated", "the public `Error` wraps the errors of all layers"),
         ("error/any.rs", "services", "the public `Error` wraps the errors of all layers"),
-        ("status/mod.rs", "services", "two guards of the services have their public paths in `status`"),
+        ("base/logging.rs", "internal", "the macro `log!` expands to a public path"),
         ("settings/extension.rs", "cluster", "the builder keeps the extensions, whose public methods get the node"),
         ("cluster/cluster.rs", "services", "all clones of a handle share the state of the services"),
         ("cluster/cluster.rs", "http", "all clones of a handle share the API tokens and the probes"),
         ("replicated/handle.rs", "services", "a public method submits a command through a `Hold`"),
         ("replicated/attachment.rs", "services", "a handle keeps the `Hold` that fences its commands"),
     ],
-    aliases: &[("events", "status"), ("log", "base")],
+    aliases: &[("logging", "base"), ("log", "base")],
 };
 
 const VFS: Layers = Layers {

@@ -3,10 +3,10 @@
 mod book;
 mod chart;
 mod checkout;
+mod cli_page;
 #[cfg(test)]
 mod error_statuses;
 mod evidence;
-mod interface;
 mod layers;
 mod recording;
 #[cfg(test)]
@@ -22,15 +22,14 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use interface::Mode;
 use steps::Group;
 
 /// The error is a sentence for the user.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const USAGE: &str = "\
-usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
-       cargo xtask fix      formats the code, rewrites golden scripts, pictures and the README's program, lists interfaces
+usage: cargo xtask check    formatting, lints, documentation, repository rules; writes nothing
+       cargo xtask fix      formats the code, rewrites golden scripts, pictures, the README's program and the CLI's page
        cargo xtask copy     updates the copies that packages have of licences and other shared files; `fix` does so too
        cargo xtask test [PACKAGE.. | --others]
                             runs the tests of these packages, or of all, with several programs side by side;
@@ -40,15 +39,15 @@ usage: cargo xtask check    formatting, lints, documentation, public items, repo
        cargo xtask chart    draws docs/pictures/performance.svg from bench/results
        cargo xtask evidence [WORD..]
                             runs the steps in CORRECTNESS.md, or those with one of the words, and writes their results
-       cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
-                            compares the interface with compatibility/interface; --add lists what is new, and
-                            --built-in takes the programs from a folder";
+       cargo xtask cli-page [--write]
+                            compares docs/reference/cli.md with the help of the CLI, or rewrites it
+       cargo xtask doc      builds the API documentation, and fails on each warning";
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// `cargo run` sets these. The build script of `ring` watches them, so it would run again.
 const CARGO_RUN_VARIABLES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 fn main() -> ExitCode {
-    if let Some(code) = interface::run_in_place_of_rustdoc().or_else(test_programs::run_in_place_of_rustdoc) {
+    if let Some(code) = test_programs::run_in_place_of_rustdoc() {
         return code;
     }
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -69,7 +68,9 @@ fn main() -> ExitCode {
         ["record"] => record().map(|()| true),
         ["chart"] => chart::write().map(|()| true),
         ["evidence", ref words @ ..] => evidence::run(words),
-        ["interface", ref words @ ..] => interface::run(words).ok_or(USAGE.into()),
+        ["cli-page"] => cli_page::compare(false),
+        ["cli-page", "--write"] => cli_page::compare(true),
+        ["doc"] => Ok(document()),
         ["rolling", ..] => Ok(rolling::run(words[1..].to_vec())),
         _ => Err(USAGE.into()),
     };
@@ -84,11 +85,19 @@ fn main() -> ExitCode {
 fn check() -> bool {
     let formatted = cargo(&["fmt", "--all", "--check"], &[]);
     let linted = cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"], &[]);
-    let offered = interface::libraries(Mode::Check);
+    let documented = document();
     let mut violations = rules::check(&rules::repository());
     violations.extend(checkout::check().unwrap_or_else(|error| vec![error.to_string()]));
     violations.iter().for_each(|violation| eprintln!("{violation}"));
-    formatted && linted && offered && violations.is_empty()
+    formatted && linted && documented && violations.is_empty()
+}
+
+/// Add here each new feature that has public items and is off by default.
+fn document() -> bool {
+    let features = "--features=slimcluster/contract,slimcluster/testing,\
+                    slimcluster-sqlite/chrono,slimcluster-sqlite/jiff,slimcluster-sqlite/time,slimcluster-sqlite/uuid";
+    let arguments = ["doc", "--workspace", "--lib", "--no-deps", "--keep-going", "--quiet", features];
+    cargo(&arguments, &[("RUSTDOCFLAGS", "-D warnings --document-private-items")])
 }
 
 /// Formats first, so that the code is formatted even if a later step fails.
@@ -98,7 +107,7 @@ fn fix() -> bool {
     let shown = show_program().map_err(|error| eprintln!("{}: {error}", rules::README)).is_ok();
     let rewritten = cargo(&["test", "--workspace", "--tests", "--quiet", "scripts"], &[("UPDATE_GOLDENFILES", "1")]);
     let drawn = cargo(&["run", "--package", "slimcluster-sim", "--", "pictures", "docs/pictures"], &[]);
-    let listed = interface::libraries(Mode::Add) & interface::programs(Mode::Add, None);
+    let listed = cli_page::compare(true).map_err(|error| eprintln!("{error}")).is_ok();
     println!("rewritten; read the difference before you commit it");
     formatted && copied && shown && rewritten && drawn && listed
 }

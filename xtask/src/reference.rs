@@ -1,13 +1,13 @@
 //! The reference pages of the book must name every setting, HTTP status and exit code.
 //!
-//! The names come from the listings in `compatibility/interface` and from a text search, so source files may move.
+//! The names come from the generated page of the CLI and from a text search, so source files may move.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use crate::rules::{self, Tree};
 
 const SETTINGS: &str = "docs/reference/settings.md";
+const CLI: &str = "docs/reference/cli.md";
 const ERRORS: &str = "docs/reference/errors.md";
 
 /// A method of these types is a setting if it returns `Self`.
@@ -25,9 +25,9 @@ const SETTING_TYPES: &[&str] = &[
 ];
 
 /// Returns a line for each setting, HTTP status or exit code that no table of its page names.
-fn check(tree: &Tree, listings: &str) -> Vec<String> {
-    let settings = [methods(listings), options(listings), variables(tree)];
-    let errors = [statuses(tree), exit_codes(listings)];
+fn check(tree: &Tree) -> Vec<String> {
+    let settings = [methods(tree), options(tree), variables(tree)];
+    let errors = [statuses(tree), exit_codes(tree)];
     let mut found = Vec::new();
     for (path, names) in [(SETTINGS, settings.as_slice()), (ERRORS, errors.as_slice())] {
         let page = tree.get(path).map(String::as_str).unwrap_or_default();
@@ -44,24 +44,35 @@ fn has_row(page: &str, name: &str) -> bool {
 }
 
 /// The page writes `.seeds(..)` for the builder, and `Raft::nodes(..)` for the other types.
-fn methods(listings: &str) -> BTreeSet<String> {
-    let method = |line: &str| {
-        let (path, signature) = line.split_once(" is fn")?;
-        let mut parts = path.rsplit("::");
-        let (method, owner) = (parts.next()?, parts.next()?);
-        let result = signature.rsplit_once(" -> ")?.1.split(' ').next()?;
+fn methods(tree: &Tree) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    // The core has types of the same names.
+    let tree = tree
+        .iter()
+        .filter(|(path, _)| !path.starts_with("crates/core/"))
+        .map(|(a, b)| (a.clone(), b.clone()))
+        .collect();
+    for block in sources(&tree).flat_map(|text| text.split("\nimpl ").skip(1)) {
+        let Some((owner, body)) = block.split_once(" {").filter(|(owner, _)| SETTING_TYPES.contains(owner)) else {
+            continue;
+        };
         let prefix = if owner == "ClusterBuilder" { ".".to_owned() } else { format!("{owner}::") };
-        (SETTING_TYPES.contains(&owner) && result == "Self").then(|| format!("`{prefix}{method}("))
-    };
-    listings.lines().filter_map(method).collect()
+        for method in body.split("\n}").take(1).flat_map(|body| body.split("\n    pub fn ").skip(1)) {
+            let signature = method.split('{').next().unwrap_or_default();
+            if signature.rsplit(" -> ").next().and_then(|result| result.split_whitespace().next()) == Some("Self") {
+                found.extend(signature.split(['(', '<']).next().map(|name| format!("`{prefix}{name}(")));
+            }
+        }
+    }
+    found
 }
 
-/// The command `agent` has all options of a node. The page with the other commands is generated.
-fn options(listings: &str) -> BTreeSet<String> {
-    let lines =
-        listings.lines().filter(|line| line.starts_with("slimcluster agent ") && !line.contains(" exits with "));
-    let words = lines.flat_map(|line| line.split([' ', ':'])).filter(|word| word.starts_with("--"));
-    words.filter(|word| !["--help", "--version"].contains(word)).map(|word| format!("`{word}`")).collect()
+/// The command `agent` has all options of a node.
+fn options(tree: &Tree) -> BTreeSet<String> {
+    let agent = tree.get(CLI).and_then(|page| page.split("\n## ").find(|it| it.starts_with("`slimcluster agent`")));
+    let options =
+        agent.unwrap_or_default().lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next());
+    options.map(|name| format!("`--{name}`")).collect()
 }
 
 fn variables(tree: &Tree) -> BTreeSet<String> {
@@ -75,53 +86,56 @@ fn statuses(tree: &Tree) -> BTreeSet<String> {
     names.map(|name| format!(" {} |", name.replace('_', " "))).collect()
 }
 
-fn exit_codes(listings: &str) -> BTreeSet<String> {
-    listings.lines().filter_map(|line| line.split_once(" exits with ")).map(|(_, code)| format!("| {code} |")).collect()
+fn exit_codes(tree: &Tree) -> BTreeSet<String> {
+    let declared = sources(tree).flat_map(str::lines).filter(|line| line.contains("const EXIT_"));
+    declared.filter_map(|line| line.split_once(" = ")?.1.strip_suffix(';')).map(|code| format!("| {code} |")).collect()
+}
+
+/// The code of the crates, without its tests.
+fn sources(tree: &Tree) -> impl Iterator<Item = &str> {
+    let is_source = |path: &str| path.starts_with("crates/") && path.ends_with(".rs") && !path.contains("/tests");
+    tree.iter().filter(move |(path, _)| is_source(path)).map(|(_, text)| rules::without_tests(text))
 }
 
 /// The names in capitals that follow `prefix` in the crates, outside their tests and comments.
 fn constants<'a>(tree: &'a Tree, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    let is_source = |path: &str| path.starts_with("crates/") && path.ends_with(".rs") && !path.contains("/tests");
-    let texts = tree.iter().filter(move |(path, _)| is_source(path)).map(|(_, text)| rules::without_tests(text));
-    let lines = texts.flat_map(str::lines).filter(|line| !line.trim_start().starts_with("//"));
+    let lines = sources(tree).flat_map(str::lines).filter(|line| !line.trim_start().starts_with("//"));
     let rests = lines.flat_map(move |line| line.split(prefix).skip(1));
     rests
         .filter_map(|rest| rest.split(|c: char| !c.is_ascii_uppercase() && c != '_').next())
         .filter(|name| !name.is_empty())
 }
 
-pub fn listings() -> String {
-    let files = std::fs::read_dir(Path::new(crate::ROOT).join("compatibility/interface")).expect("the listings");
-    files.map(|file| std::fs::read_to_string(file.expect("a listing").path()).expect("a readable listing")).collect()
-}
-
 #[test]
 fn the_book_names_every_setting_status_and_exit_code() {
-    let (tree, listings) = (rules::repository(), listings());
-    let found = check(&tree, &listings);
+    let tree = rules::repository();
+    let found = check(&tree);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 
-    // A search that finds nothing would pass, for example after a change of the listings' format.
-    let kinds = [methods, options, exit_codes].map(|names| names(&listings));
-    assert!(kinds.iter().chain(&[variables(&tree), statuses(&tree)]).all(|names| !names.is_empty()));
+    // A search that finds nothing would pass.
+    assert!([methods, options, exit_codes, variables, statuses].iter().all(|names| !names(&tree).is_empty()));
 }
 
 #[test]
 fn each_kind_of_name_is_missed() {
-    let listings = "\
-slimcluster::ClusterBuilder::seeds is fn<T0>(self: Self, T0) -> Self where T0: Into<String>
-slimcluster::ClusterBuilder::start is async fn(self: Self) -> Result<Cluster, StartError>
-slimcluster::Raft::nodes is fn(usize) -> Self
-slimcluster::Index::next is fn(self: Self) -> Self
-slimcluster agent --key VALUE
-slimcluster agent --help
-slimcluster --unknown (a wrong option) exits with 2";
+    let cli = "\n## `slimcluster agent`\n      --key <KEY>\n## `slimcluster run`\n      --other";
     let source = "\
+const EXIT_REFUSED: u8 = 2;
+impl ClusterBuilder {
+    pub fn seeds<T>(self, seeds: T) -> Self {}
+    pub fn start(self) -> Result<Self> {}
+}
+impl Raft {
+    pub fn nodes(count: usize) -> Self {}
+}
+impl Index {
+    pub fn next(self) -> Self {}
+}
 /// An example reads SLIMCLUSTER_OWN.
 read(\"SLIMCLUSTER_KEY\"); StatusCode::NOT_FOUND\n#[cfg(test)]\nmod tests { SLIMCLUSTER_TYPO }";
     let missing = |settings: &str, errors: &str| {
-        let files = [("crates/a/src/b.rs", source), (SETTINGS, settings), (ERRORS, errors)];
-        check(&files.map(|(path, text)| (path.to_owned(), text.to_owned())).into(), listings).len()
+        let files = [("crates/a/src/b.rs", source), (CLI, cli), (SETTINGS, settings), (ERRORS, errors)];
+        check(&files.map(|(path, text)| (path.to_owned(), text.to_owned())).into()).len()
     };
     let settings = "| `.seeds(..)` | `Raft::nodes(count)` | `--key` | `SLIMCLUSTER_KEY` |";
     let errors = "| 404 Not Found |\n| 2 | wrong options |";

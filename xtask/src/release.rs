@@ -9,6 +9,7 @@ use crate::{CARGO_RUN_VARIABLES, ROOT, Result, git, remove_variables};
 /// This page has the one table of releases.
 pub const PAGE: &str = "docs/upgrade/compatibility.md";
 const CHANGELOG: &str = "CHANGELOG.md";
+const BREAKS: &str = "compatibility/breaks.txt";
 
 struct Release<'a> {
     number: &'a str,
@@ -53,7 +54,7 @@ impl<'a> Release<'a> {
             let text = self.rewrite(file, &fs::read_to_string(&path)?)?;
             Ok((path, text))
         };
-        git(&["ls-files", "*Cargo.toml", "*Cargo.lock", PAGE, CHANGELOG])?.lines().map(rewritten).collect()
+        git(&["ls-files", "*Cargo.toml", "*Cargo.lock", PAGE, CHANGELOG, BREAKS])?.lines().map(rewritten).collect()
     }
 
     fn is_described_in(&self, changelog: &str) -> bool {
@@ -76,6 +77,7 @@ impl<'a> Release<'a> {
                 return Err(format!("{CHANGELOG} says nothing under `## {number}`: describe the release first").into());
             }
             CHANGELOG => text.replacen("\n## ", &format!("\n## {next}\n\n## "), 1),
+            BREAKS => text.split_inclusive('\n').filter(|line| line.starts_with('#')).collect(),
             _ if file.ends_with(".lock") => text
                 .split_inclusive("\n\n")
                 .map(|package| {
@@ -105,6 +107,7 @@ mod tests {
             let [before, after] = ["0.1.9", "0.1.10"].map(|number| text.replace('\'', "\"").replace("OURS", number));
             assert_eq!(release.rewrite(file, &before).unwrap(), after);
         }
+        assert_eq!(release.rewrite(BREAKS, "# a\nb | c\n").unwrap(), "# a\n");
         let changelog = release.rewrite(CHANGELOG, "\n## 0.1.9\n\nNews").unwrap();
         assert_eq!(changelog, "\n## 0.1.10\n\n## 0.1.9\n\nNews");
         assert!(Release::new("0.1.10", String::new()).unwrap().rewrite(CHANGELOG, &changelog).is_err());

@@ -151,15 +151,18 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ),
     ("bench", &["slimcluster", "slimcluster-backup", "slimcluster-queue", "slimcluster-sqlite"]),
 ];
-/// These crates show that the public API is enough.
+/// These crates use no inner crate, and of the hidden items only those that are meant for them.
 const EXTENSIONS: &[&str] = &["backup", "etcd", "options", "outbox", "queue", "quic", "sqlite", "vfs"];
 /// Each hidden item outside the simulator: its file, the code that would use it, and the extensions that may.
 const HIDDEN: &[(&str, &str, &[&str])] = &[
     ("crates/core/src/machine/state_machine.rs", "ENCODING", &[]),
     ("crates/core/src/machine/state_machine.rs", "for_script", &[]),
-    ("crates/core/src/node/mod.rs", "slimcluster_core", &[]),
+    ("crates/core/src/machine/state_machine.rs", "has_format_6", &["queue"]),
+    ("crates/core/src/machine/state_machine.rs", "emit_lost", &["sqlite"]),
+    ("crates/options/src/lib.rs", "slimcluster_options::internal", &[]),
+    ("crates/queue/src/lib.rs", "slimcluster_queue::internal", &["outbox"]),
     ("crates/slimcluster/src/contract/macros.rs", "contract_tests", &[]),
-    ("crates/slimcluster/src/lib.rs", "for_cli", &[]),
+    ("crates/slimcluster/src/lib.rs", "slimcluster::internal", &["backup", "etcd", "queue", "sqlite", "vfs"]),
     ("crates/slimcluster/src/replicated/wait_for.rs", "Found", &[]),
     ("crates/vfs/src/handle/sqlx.rs", "PoolHooks", &["vfs"]),
     ("crates/vfs/src/lib.rs", "direct::", &["sqlite", "vfs"]),
@@ -317,7 +320,7 @@ fn packages(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// Our extensions use only what the crate of a stranger can use.
+/// Each hidden item is listed, with the extensions that may use it.
 fn hidden_items(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in rust(tree).filter(|(path, _)| path.starts_with("crates/") && !path.starts_with("crates/sim/")) {
@@ -333,7 +336,7 @@ fn hidden_items(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// The guard of the interface does not see hidden items, so a crate works only with those of its own release.
+/// Any release may change the hidden items, so a crate works only with those of its own release.
 fn pins(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in tree.iter().filter(|(path, _)| path.ends_with("Cargo.toml")) {
@@ -527,7 +530,7 @@ mod tests {
 
         assert_eq!(violations(packages, "crates/backup/Cargo.toml", "slimcluster-wal.workspace = true"), 1);
         assert_eq!(violations(hidden_items, "crates/slimcluster/src/a.rs", "#[doc(hidden)]\npub fn a() {}"), 1);
-        assert_eq!(violations(hidden_items, "crates/vfs/src/a.rs", "use slimcluster::for_cli::keys;"), 1);
+        assert_eq!(violations(hidden_items, "crates/quic/src/a.rs", "use slimcluster::internal::keys;"), 1);
         assert_eq!(violations(hidden_items, "crates/outbox/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 1);
         assert_eq!(violations(hidden_items, "crates/sqlite/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 0);
 

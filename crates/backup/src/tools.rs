@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
-use slimcluster::storage::StagedRestore;
+use slimcluster::internal::StagedRestore;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use clap::Args;
 use slimcluster::settings::{self, unless_empty, variables};
-use slimcluster::{ClusterBuilder, Extension, StartError, for_cli};
+use slimcluster::{ClusterBuilder, Extension, StartError, internal};
 use slimcluster_backup::{Backups, variables as backup};
 use slimcluster_options::{Options, Timing};
 use slimcluster_queue::Queues;
@@ -36,7 +36,7 @@ pub struct AgentOptions {
     )]
     memory_limit: Option<u64>,
     /// The maximum size of each queue, enforced for jobs that are pushed through this node; 512MiB by default.
-    #[arg(long, value_name = "N", env = unless_empty(QUEUE_BYTES_MAX), value_parser = for_cli::memory)]
+    #[arg(long, value_name = "N", env = unless_empty(QUEUE_BYTES_MAX), value_parser = internal::memory)]
     queue_bytes_max: Option<u64>,
     #[arg(help = backup::TARGET.help())]
     #[arg(long, value_name = "TARGET", env = unless_empty(backup::TARGET.name))]

@@ -14,7 +14,7 @@ use crate::keys::{self, KeyCommand};
 use crate::node::{Failure, Node, encode};
 use crate::queues::{self, QueueCommand};
 use crate::view::{self, ClusterView, Health};
-use crate::{compare, convert, print, text, top};
+use crate::{compare, print, text, top};
 
 /// `status` has found that the node accepts writes, but that some node has a problem.
 const EXIT_AT_RISK: u8 = 4;
@@ -93,15 +93,6 @@ pub enum ClusterCommand {
     /// All nodes may stop applying commands at the same time while they encode their states. The exit code is 1 if a
     /// state differs, or if a node is missing or runs another build.
     Compare(RequestOptions),
-    /// Converts a database of release 0.1.2 to the current storage engine. No downgrade is possible afterwards.
-    ///
-    /// Upgrade all nodes first. The command waits until the conversion is complete, and is safe to run again.
-    Convert {
-        /// The name of the database.
-        database: String,
-        #[command(flatten)]
-        request: RequestOptions,
-    },
 }
 
 #[derive(Args)]
@@ -194,10 +185,6 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
         }
         ClusterCommand::Transfer { name, request } => {
             change(&request, &format!("/admin/transfer?to={}", encode(&name)), "leader", &format!("{name} leads"))
-        }
-        ClusterCommand::Convert { database, request } => {
-            let body = convert::until_done(&request.node, &database)?;
-            Ok(if request.json { text::line(&body) } else { format!("{database} runs on the present engine\n").into() })
         }
         ClusterCommand::Drain(TargetNode { name, request }) => change(
             &request,

@@ -24,10 +24,9 @@ struct State {
     differing: Vec<String>,
     /// Their states differ, but so do their builds, so that proves nothing.
     other_build: Vec<String>,
-    /// They are down, run an earlier release, or have not answered in time.
+    /// They are down, or have not answered in time.
     not_compared: Vec<String>,
-    /// The encoding of the state varies or fails, or its checks are off. A node of 0.1.6 lacks this field.
-    #[serde(default)]
+    /// The encoding of the state varies or fails, or its checks are off.
     cannot_be_compared: Vec<String>,
 }
 

@@ -45,9 +45,7 @@ pub fn builds<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> 
 
 /// One line with the members of each release of the library. It is empty if no member has said its release.
 pub fn releases<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
-    // The first four releases all call themselves 0.1.0.
-    let release = |version| if version == "0.1.0" { "0.1.3 or older" } else { version };
-    grouped("slimcluster", "unknown", members.map(|(name, version)| (name, version.map(release))))
+    grouped("slimcluster", "unknown", members)
 }
 
 fn grouped<'a>(title: &str, missing: &str, members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
-use slimcluster::for_cli;
+use slimcluster::internal;
 use slimcluster::settings::{self, unless_empty, variables};
 use slimcluster_seal::{Key, KeyName, Scope};
 
@@ -12,7 +12,7 @@ use slimcluster_seal::{Key, KeyName, Scope};
 pub fn generate() -> Result<(String, KeyName), String> {
     let mut secret = [0; 32];
     SysRng.try_fill_bytes(&mut secret).map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    let text = secret.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
+    let text = hex::encode(secret) + "\n";
     Ok((text, Key::new(&secret).name()))
 }
 
@@ -32,12 +32,12 @@ pub fn token_from_environment(scope: Scope) -> Option<Result<String, String>> {
 /// Returns an API token of the cluster key. During a key rotation, `key` is a list, and its first key counts.
 pub fn token(key: Option<String>, file: Option<PathBuf>, scope: Scope) -> Result<String, String> {
     let ring = match (key, file) {
-        (Some(key), _) => for_cli::keys(&key).map_err(|problem| format!("the key is refused: {problem}"))?,
+        (Some(key), _) => internal::keys(&key).map_err(|problem| format!("the key is refused: {problem}"))?,
         // Somebody may have given the key itself instead of a path. No message may show it.
-        (None, Some(file)) if for_cli::keys(&file.to_string_lossy()).is_ok() => {
+        (None, Some(file)) if internal::keys(&file.to_string_lossy()).is_ok() => {
             return Err("SLIMCLUSTER_KEY_FILE has a key, not the path of a file: use SLIMCLUSTER_KEY".to_owned());
         }
-        (None, Some(file)) => for_cli::keys_in(&file)
+        (None, Some(file)) => internal::keys_in(&file)
             .map_err(|problem| format!("the key file {} is refused: {problem}", file.display()))?,
         (None, None) => return Err("no key: set SLIMCLUSTER_KEY or SLIMCLUSTER_KEY_FILE, as for a node".to_owned()),
     };

@@ -5,7 +5,7 @@
 //! the nodes know about their cluster), [`top`] (the same, live), [`keys`] (keys and locks), [`queues`], [`log`] (a
 //! data directory), [`key`] (the cluster's key and tokens), [`agent`] (a node with the HTTP API), [`etcd`] (its port
 //! for clients of etcd), [`dev`] (a local cluster), [`kubernetes`] (manifests), [`doctor`] (checks of a host),
-//! [`recover`] (a lost quorum, and backups), [`convert`] (an old database), [`sql`] (the shell), [`values`] (parsers of
+//! [`recover`] (a lost quorum, and backups), [`sql`] (the shell), [`values`] (parsers of
 //! options).
 
 #![cfg_attr(not(windows), forbid(unsafe_code))]
@@ -13,7 +13,6 @@
 mod agent;
 mod cluster_commands;
 mod compare;
-mod convert;
 mod deployment;
 mod dev;
 mod doctor;
@@ -40,7 +39,8 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use slimcluster::settings::{self, unless_empty, variables};
-use slimcluster_options::{Options, explained};
+use slimcluster_options::Options;
+use slimcluster_options::internal::explained;
 use slimcluster_seal::Scope;
 
 use cluster_commands::{ClusterCommand, run_on_cluster};
@@ -181,7 +181,7 @@ fn wait_for_addresses(given: &ArgMatches) {
     for address in ["http", "etcd"].into_iter().filter_map(|option| given.get_raw(option)).flatten() {
         let text = address.to_string_lossy();
         let without_scheme = settings::clean(&text).rsplit("://").next().unwrap_or_default();
-        slimcluster::for_cli::wait_for_address(without_scheme.trim_end_matches('/'));
+        slimcluster::internal::wait_for_address(without_scheme.trim_end_matches('/'));
     }
 }
 

@@ -158,7 +158,7 @@ impl Context {
     }
 
     pub(crate) fn has_incompatible_release(&self, peer: NodeId) -> bool {
-        self.older_peers.has_incompatible_release(peer)
+        self.older_peers.contains(peer)
     }
 }
 
@@ -292,18 +292,17 @@ impl Context {
         self.links.handle_connected(link, own);
     }
 
-    /// Returns the message that this frame completes. A greeting is refused if its sender cannot read the version
-    /// `format_needed`, or if `outdated_proof` shows that it runs on an old copy of its data directory.
+    /// Returns the message that this frame completes. A greeting is refused if `outdated_proof` shows that its sender
+    /// runs on an old copy of its data directory.
     pub(crate) fn on_frame(
         &mut self,
         link: LinkId,
         bytes: &Bytes,
         raft: Option<&Raft>,
-        format_needed: u32,
         outdated_proof: impl FnOnce(&Hello) -> Option<String>,
     ) -> Option<(Sender, PeerMessage)> {
         let own = || hello(&self.options, &self.identity, self.bootstrap.as_ref(), self.anonymous_hello.as_ref(), raft);
-        let received = self.links.handle_frame(self.now, link, bytes, own, format_needed, outdated_proof);
+        let received = self.links.handle_frame(self.now, link, bytes, own, outdated_proof);
         if let Some((sender, _)) = &received {
             self.members.on_peer_message(self.now, sender.id);
             // A peer of this cluster may have a link although gossip misses it, for example because UDP is blocked.
@@ -314,17 +313,12 @@ impl Context {
         received
     }
 
-    /// Tests whether the peer runs release 0.1.0, which cannot share a cluster with this one.
-    pub(crate) fn probe_release(&mut self, hello: &Hello) {
-        self.older_peers.probe(self.now, hello, &mut self.links);
-    }
-
     pub(crate) fn on_too_old(&mut self, peer: NodeId, reason: String) {
-        self.older_peers.on_too_old(self.now, peer, reason, &mut self.outbox);
+        self.older_peers.on_refused(peer);
+        self.warn_of(Subject::Release, reason);
     }
 
     pub(crate) fn on_link_lost(&mut self, peer: NodeId) {
-        self.older_peers.on_link_lost(self.now, peer, &mut self.links, &mut self.outbox);
         self.members.on_link_lost(self.now, peer);
         self.feed_bootstrap(bootstrap::Input::PeerGone(peer));
     }
@@ -372,6 +366,7 @@ impl Context {
 
     /// `is_foreign`: the peer belongs to a separately bootstrapped cluster with the same cluster id.
     pub(crate) fn on_greeting(&mut self, hello: &Hello, is_foreign: bool) {
+        self.older_peers.on_welcomed(hello.from);
         self.members.on_greeting(self.now, hello, is_foreign, &self.links);
     }
 

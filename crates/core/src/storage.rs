@@ -11,7 +11,6 @@ use std::net::SocketAddr;
 
 use prost::Message as _;
 
-use crate::machine::MachineEntry;
 use crate::raft::Configuration;
 use crate::types::{COUNTER_MAX, StoreId};
 use crate::{
@@ -239,9 +238,6 @@ pub struct LogSummary {
     chain: u64,
     log_time: LogTime,
     configurations: Vec<(Index, Configuration)>,
-    /// The first entry in which release 0.1.0 registered a state machine. It shows that the commands are encoded with
-    /// Postcard instead of MessagePack (`format.rs`).
-    postcard_from: Option<Index>,
 }
 
 /// Entries from `first` on have this `term`, up to the next `TermStart`.
@@ -284,7 +280,7 @@ impl LogSummary {
         let Baseline { last, chain, log_time, .. } = baseline;
         let terms = Vec::new();
         let configurations = Vec::new();
-        LogSummary { baseline, terms, last, chain, log_time, configurations, postcard_from: None }
+        LogSummary { baseline, terms, last, chain, log_time, configurations }
     }
 
     /// Removes all entries from the first index of `run` on, then adds `run`.
@@ -314,10 +310,6 @@ impl LogSummary {
         if let Some(configuration) = configuration {
             self.configurations.push((first, configuration));
         }
-        let is_postcard =
-            run.kind() == RunKind::Machine && MachineEntry::name_of_postcard_machine(&run.payload()).is_some();
-        // The run may have replaced the entry that `postcard_from` names.
-        self.postcard_from = self.postcard_from.filter(|index| *index < first).or(is_postcard.then_some(first));
         self.last = run.last_id();
         self.chain = run.chain_end();
         self.log_time = run.header().log_time;
@@ -337,13 +329,7 @@ impl LogSummary {
             start.first = start.first.max(first);
         }
         self.configurations.retain(|(index, _)| *index >= first);
-        self.postcard_from = self.postcard_from.filter(|index| *index >= first);
         self.baseline = baseline;
-    }
-
-    /// Whether release 0.1.0 began this log. Once that entry is forgotten, the snapshot knows it.
-    pub(crate) fn has_postcard_entries(&self) -> bool {
-        self.postcard_from.is_some()
     }
 
     /// The baseline after which the log starts.
@@ -398,18 +384,6 @@ impl LogSummary {
     pub fn configuration_at(&self, index: Index) -> &Configuration {
         let newest = self.configurations.iter().rev().find(|(at, _)| *at <= index);
         newest.map_or(&self.baseline.configuration, |(_, configuration)| configuration)
-    }
-
-    /// The hash of everything up to and including the base.
-    #[deprecated(note = "use `baseline().chain`")]
-    pub fn base_chain(&self) -> u64 {
-        self.baseline.chain
-    }
-
-    /// The configurations after the base, with their indices, in order.
-    #[deprecated(note = "use `configuration_at` and `configured_at`")]
-    pub fn configurations(&self) -> &[(Index, Configuration)] {
-        &self.configurations
     }
 }
 

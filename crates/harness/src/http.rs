@@ -1,16 +1,17 @@
-//! A minimal HTTP/1.1 client: one connection, one request at a time, and a limit for each read and write.
+//! An HTTP client for one node. It never repeats a request, and tells whether a failed one was sent.
 
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-/// No node sends more than this, so a longer answer comes from something else.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+use ureq::http::{Request, Response};
+use ureq::{Agent, Body, Error, Timeout};
 
+/// Keeps its connection between requests.
 pub struct Client {
     addr: SocketAddr,
-    timeout: Duration,
-    connection: Option<BufReader<TcpStream>>,
+    agent: Agent,
+    token: Option<String>,
 }
 
 pub struct Answer {
@@ -32,93 +33,58 @@ impl Failure {
     }
 }
 
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Io(cause) if cause.kind() == io::ErrorKind::ConnectionRefused => Failure::NotSent(cause),
+            Error::Timeout(Timeout::Connect) | Error::ConnectionFailed => Failure::NotSent(error.into_io()),
+            _ => Failure::NoAnswer(error.into_io()),
+        }
+    }
+}
+
 impl Client {
-    /// No read or write takes longer than `timeout`.
+    /// Neither the connection nor the beginning of an answer takes longer than `timeout`.
     pub fn new(addr: SocketAddr, timeout: Duration) -> Self {
-        Client { addr, timeout, connection: None }
+        let config = Agent::config_builder().proxy(None).http_status_as_error(false).max_redirects(0);
+        let config = config.timeout_connect(Some(timeout)).timeout_recv_response(Some(timeout));
+        Client { addr, agent: config.build().into(), token: None }
+    }
+
+    /// Sends this API token with each request.
+    #[must_use]
+    pub fn with_token(self, token: &str) -> Self {
+        Client { token: Some(token.to_owned()), ..self }
     }
 
     /// Sends a request without a body.
-    pub fn call(&mut self, method: &str, path: &str) -> Result<Answer, Failure> {
+    pub fn call(&self, method: &str, path: &str) -> Result<Answer, Failure> {
         self.send(method, path, "")
     }
 
-    /// After an error the next request opens a new connection.
-    pub fn send(&mut self, method: &str, path: &str, body: &str) -> Result<Answer, Failure> {
-        let host = self.addr;
-        let length = body.len();
-        let request = format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {length}\r\n\r\n{body}");
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.connect().map_err(Failure::NotSent)?,
-        };
-        let answer = exchange(&mut connection, &request).map_err(Failure::NoAnswer)?;
-        self.connection = Some(connection);
-        Ok(answer)
+    /// The body of the answer gets the timeout, too.
+    pub fn send(&self, method: &str, path: &str, body: &str) -> Result<Answer, Failure> {
+        let mut answer = self.run(method, path, body, self.agent.config().timeouts().recv_response)?;
+        Ok(Answer { status: answer.status().as_u16(), body: answer.body_mut().read_to_string()? })
     }
 
-    fn connect(&self) -> io::Result<BufReader<TcpStream>> {
-        let stream = TcpStream::connect_timeout(&self.addr, self.timeout)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(self.timeout))?;
-        stream.set_write_timeout(Some(self.timeout))?;
-        Ok(BufReader::new(stream))
+    /// Returns the status, and a body that arrives over time.
+    pub fn stream(&self, path: &str) -> Result<(u16, impl Read + Send + use<>), Failure> {
+        let answer = self.run("GET", path, "", None)?;
+        Ok((answer.status().as_u16(), answer.into_body().into_reader()))
     }
-}
 
-fn exchange(stream: &mut BufReader<TcpStream>, request: &str) -> io::Result<Answer> {
-    stream.get_mut().write_all(request.as_bytes())?;
-    let status = line(stream)?;
-    let status = status.split(' ').nth(1).and_then(|status| status.parse().ok()).ok_or_else(|| no_http(&status))?;
-    let mut length = 0;
-    let mut chunked = false;
-    loop {
-        let header = line(stream)?;
-        if header.is_empty() {
-            break;
+    fn run(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+        body_within: Option<Duration>,
+    ) -> Result<Response<Body>, Error> {
+        let mut request = Request::builder().method(method).uri(format!("http://{}{path}", self.addr));
+        if let Some(token) = &self.token {
+            request = request.header("authorization", format!("Bearer {token}"));
         }
-        let Some((name, value)) = header.split_once(':') else { return Err(no_http(&header)) };
-        match name.to_ascii_lowercase().as_str() {
-            "content-length" => length = value.trim().parse().map_err(|_| no_http(&header))?,
-            "transfer-encoding" => chunked = value.contains("chunked"),
-            _ => {}
-        }
+        self.agent.run(self.agent.configure_request(request.body(body)?).timeout_recv_body(body_within).build())
     }
-    let mut body = Vec::new();
-    if chunked {
-        loop {
-            let size = line(stream)?;
-            let size = usize::from_str_radix(size.trim(), 16).map_err(|_| no_http(&size))?;
-            read_into(stream, size, &mut body)?;
-            line(stream)?;
-            if size == 0 {
-                break;
-            }
-        }
-    } else {
-        read_into(stream, length, &mut body)?;
-    }
-    Ok(Answer { status, body: String::from_utf8_lossy(&body).into_owned() })
-}
-
-fn line(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
-    let mut line = String::new();
-    stream.by_ref().take(ANSWER_BYTES_MAX as u64).read_line(&mut line)?;
-    match line.strip_suffix("\r\n") {
-        Some(line) => Ok(line.to_owned()),
-        None => Err(io::ErrorKind::UnexpectedEof.into()),
-    }
-}
-
-fn read_into(stream: &mut BufReader<TcpStream>, length: usize, body: &mut Vec<u8>) -> io::Result<()> {
-    if body.len().saturating_add(length) > ANSWER_BYTES_MAX {
-        return Err(io::Error::other("an answer larger than any of ours"));
-    }
-    let start = body.len();
-    body.resize(start + length, 0);
-    stream.read_exact(&mut body[start..])
-}
-
-fn no_http(line: &str) -> io::Error {
-    io::Error::other(format!("not an HTTP answer: {line:?}"))
 }

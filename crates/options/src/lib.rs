@@ -25,10 +25,17 @@ use slimcluster::settings::{self, unless_empty, variables};
 use slimcluster::{ClusterBuilder, StartError};
 use tracing_subscriber::EnvFilter;
 
-pub use naming::with_options;
+use naming::with_options;
 use os::try_bind;
 pub use timing::Timing;
-pub use values::explained;
+use values::explained;
+
+/// The parts that only the command `slimcluster` needs. Any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::naming::with_options;
+    pub use crate::values::explained;
+}
 use values::{Words, data, seconds};
 
 /// The exit code for wrong options and for a node that does not start.

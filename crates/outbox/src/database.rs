@@ -4,7 +4,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slimcluster::Result;
-use slimcluster_queue::intake::JobText;
+use slimcluster_queue::internal::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError};
 use slimcluster_sqlite::{Database, Params, SqlError, Statement, Transaction, Value};
 
@@ -91,11 +91,5 @@ impl Sql for Database {
         // The first run of `wait_for` is linearizable, even with a local handle. This query always has a row, so the
         // call only catches up.
         Sql::wait_for(self, "SELECT ''".to_owned(), Vec::new())
-    }
-
-    fn allows_downgrade(&self) -> Boxed<'_, bool> {
-        // `file` fails for a database that still has the engine of release 0.1.2. Any other error is harmless: the
-        // relay then only postpones the deletion of its deduplication records (*receipts*).
-        Box::pin(async { self.file().await.is_err() })
     }
 }

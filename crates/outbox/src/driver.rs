@@ -11,7 +11,7 @@ use rusqlite::{Connection, params_from_iter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slimcluster::Result;
-use slimcluster_queue::intake::JobText;
+use slimcluster_queue::internal::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError};
 use slimcluster_vfs::{Cause, Commits, DatabaseFile, Failure};
 
@@ -114,11 +114,6 @@ impl Sql for Driver {
     fn catch_up(&self) -> Boxed<'_, Result<()>> {
         // Any read on the linearizable connection waits until this node has all commits.
         self.execute("SELECT name FROM sqlite_schema LIMIT 1", Vec::new())
-    }
-
-    fn allows_downgrade(&self) -> Boxed<'_, bool> {
-        // Release 0.1.2 cannot open any database that drivers can use.
-        Box::pin(async { false })
     }
 }
 

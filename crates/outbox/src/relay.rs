@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use slimcluster::status::ShownProblem;
+use slimcluster::ShownProblem;
 use slimcluster::{BoxError, Hold, Problem, ProblemKind, log, metrics};
 use slimcluster_queue::Queues;
-use slimcluster_queue::intake::Intake;
+use slimcluster_queue::internal::Intake;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::table::{BATCH_ROWS_MAX, Table};
@@ -125,13 +125,8 @@ impl Relay {
         if queued_count > 0 {
             self.table.delete(queue, &rows[..queued_count]).await?;
         }
-        // Release 0.1.2 cannot read the command that forgets receipts. While a downgrade is possible, send it only if
-        // the receipts become too many.
-        // `is_crowded` means that they use a large share of the queue's size limit.
-        if !self.table.0.allows_downgrade().await || intake.is_crowded(&rows).await? {
-            // Only the first rows of a queue can have been pushed, so only their receipts must stay.
-            intake.forget_except(self.table.tokens_of_first_rows(queue).await?).await?;
-        }
+        // Only the first rows of a queue can have been pushed, so only their receipts must stay.
+        intake.forget_except(self.table.tokens_of_first_rows(queue).await?).await?;
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 

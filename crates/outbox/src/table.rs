@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use slimcluster::Result;
-use slimcluster_queue::intake::{JobText, Pending};
+use slimcluster_queue::internal::{JobText, Pending};
 
 /// The statement that pushes a job with a driver. Its only parameter is the text from [`param`](crate::param).
 pub const INSERT: &str = "\
@@ -64,8 +64,6 @@ pub(crate) trait Sql: Send + Sync {
     fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>>;
     /// Waits until this node has all commits.
     fn catch_up(&self) -> Boxed<'_, Result<()>>;
-    /// Whether release 0.1.2 can still open the database.
-    fn allows_downgrade(&self) -> Boxed<'_, bool>;
 }
 
 #[derive(Clone)]
@@ -93,8 +91,8 @@ impl Table {
 
     /// Catches up, and creates the table unless its trigger exists.
     ///
-    /// An import into a database of release 0.1.2 takes many commits, creates triggers last, and refuses other writes.
-    /// So this fails until all rows are imported, and the relay never sees only some of them.
+    /// An unfinished import of release 0.1.2 lacks the trigger, and refuses writes. So this fails, and the relay never
+    /// sees only some of the rows.
     pub async fn create(&self) -> Result<()> {
         // A stale copy could show a deleted row whose receipt is already forgotten. Its job would be pushed twice.
         self.0.catch_up().await?;

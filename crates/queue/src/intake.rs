@@ -1,5 +1,5 @@
 //! The queue's side of a transactional outbox: jobs as text for a database row, and pushes that add each job exactly
-//! once. `slimcluster-outbox` builds on it for SQLite, and it suits any other database.
+//! once. `slimcluster-outbox` builds on it.
 //!
 //! A transaction stores a [`JobText`] in a row of the outbox table. One task, the *relay*, moves the rows to the queue.
 //! It runs under a [`Hold`], and repeats three steps:
@@ -9,7 +9,7 @@
 //! 2. The relay deletes these rows.
 //! 3. [`Intake::forget_except`] deletes the receipts whose rows are gone.
 
-// Receipts are stored as ordinary idempotency keys, so nodes of release 0.1.2 can apply and store them, too.
+// Receipts are stored as ordinary idempotency keys.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 use slimcluster::{Codec, CodecError, Hold, MessagePack, Refused, Replicated, SubmitError};
 
 use crate::error::check_name;
-use crate::limits::{ALL_BYTES_MAX, BATCH_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
+use crate::limits::{BATCH_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
 use crate::new_job::Options;
-use crate::state::{Backlog, Backlogs, Command, FOREVER, Machine, Push, Reply};
+use crate::state::{Backlog, Command, FOREVER, Machine, Push, Reply};
 use crate::{NewJob, Pushed, Queue, QueueError, Queues};
 
 /// The most receipts that one call deletes. It is more than one batch of pushes adds, so that a backlog shrinks.
@@ -154,17 +154,6 @@ impl Intake {
         (queued, refusal)
     }
 
-    /// Whether it is time to delete receipts: together with idempotency keys and unique names, they take more than half
-    /// of the size limit of these rows' queue, or more than a quarter of the limit for all queues.
-    pub async fn is_crowded(&self, rows: &[Pending]) -> Result<bool, QueueError> {
-        let bytes_max = rows.iter().filter_map(|row| row.options().ok()?.1).min().unwrap_or(QUEUE_BYTES_DEFAULT);
-        let is_crowded = |queues: &Machine| {
-            queues.get(&self.queue.name).is_some_and(|queue| queue.key_bytes() > bytes_max / 2)
-                || queues.all().iter().map(|(_, queue)| queue.key_bytes()).sum::<u64>() > ALL_BYTES_MAX / 4
-        };
-        Ok(self.plain.read(is_crowded).await?)
-    }
-
     /// Deletes a bounded number of this outbox's receipts, except those of `tokens`. Nothing is deleted while a node
     /// has an older build.
     ///
@@ -209,7 +198,7 @@ impl Intake {
     }
 
     async fn submit_all(&self, commands: Vec<Command>) -> Vec<Result<Reply, SubmitError>> {
-        // Plain pushes use the usual codec, so that they also work while a node has release 0.1.2.
+        // Plain pushes use the usual codec.
         let is_plain = commands.iter().all(|command| matches!(command, Command::Push(_)));
         let commands: Vec<_> = commands.into_iter().map(|command| (self.queue.name().to_owned(), command)).collect();
         (if is_plain { &self.plain } else { &self.with_receipts }).submit_all(commands).await
@@ -252,6 +241,7 @@ mod tests {
 
     use super::*;
     use crate::Priority;
+    use crate::state::Backlogs as _;
 
     const SECOND: Duration = Duration::from_secs(1);
 

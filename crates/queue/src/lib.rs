@@ -34,7 +34,7 @@ mod boxed;
 mod error;
 #[cfg(feature = "http")]
 mod http;
-pub mod intake;
+mod intake;
 mod jobs;
 mod limits;
 mod new_job;
@@ -48,6 +48,12 @@ mod state;
 mod store;
 mod warnings;
 mod worker;
+
+/// The parts that only `slimcluster-outbox` needs. Any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::intake::{Intake, JobText, Pending};
+}
 
 pub use error::QueueError;
 pub use jobs::{Jobs, QueueCommand, QueueReply};

@@ -2,7 +2,7 @@
 //! pause or remove the queue.
 //!
 //! *Format 6* is a version of the cluster's stored data. Some of these operations use commands that older formats lack.
-//! Their first use raises the cluster to format 6, and release 0.1.2 cannot read its data from then on.
+//! Their first use raises the cluster to format 6.
 
 use slimcluster::SubmitError;
 
@@ -108,7 +108,7 @@ impl<J> Queue<J> {
     /// Running jobs and idempotency keys stay, too. The names that the deleted jobs had reserved with
     /// `unique_while_waiting` can be used again.
     ///
-    /// The first deletion raises the cluster to format 6, which release 0.1.2 cannot read.
+    /// The first deletion raises the cluster to format 6.
     ///
     /// # Errors
     /// [`QueueError::Option`] for running jobs or an invalid key. [`QueueError::Submit`] for the first step, also while
@@ -223,6 +223,6 @@ impl<J> Queue<J> {
     /// Raises the cluster to format 6. That prevents a downgrade to release 0.1.2, so call it only if a job will
     /// change.
     async fn require_format_6(&self) -> Result<(), QueueError> {
-        Ok(self.service.store.cluster().use_format_6().await.map_err(SubmitError::from)?)
+        Ok(slimcluster::internal::use_format_6(self.service.store.cluster()).await.map_err(SubmitError::from)?)
     }
 }

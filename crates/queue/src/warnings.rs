@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use slimcluster::status::LimitWarning;
+use slimcluster::internal::LimitWarning;
 use tokio::time::timeout;
 
 use crate::limits::{ALL_BYTES_MAX, QUEUE_BYTES_DEFAULT, QUEUES_MAX, WORKERS_MAX};

@@ -1,5 +1,9 @@
 //! A tokenizer for SQL scripts: decodes a file, and splits it into statements by the rules of `sqlite3_complete`.
 
+use std::borrow::Cow;
+
+use encoding_rs::{Encoding, UTF_8};
+
 /// One statement or dot command, without the comments before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement<'a> {
@@ -10,21 +14,15 @@ pub struct Statement<'a> {
 
 /// Reads UTF-8, or UTF-16 with a byte order mark. Other encodings are refused, because a guess would change the data.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (units, rest) = bytes.as_chunks();
-        let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<String, _>>();
-        match text {
-            Ok(text) if rest.is_empty() => Ok(text),
-            _ => Err("its UTF-16 is damaged: save it as UTF-8"),
+    let mut text = match UTF_8.decode(&bytes) {
+        (_, encoding, true) if encoding != UTF_8 => return Err("its UTF-16 is damaged: save it as UTF-8".to_owned()),
+        (.., true) => {
+            let line = bytes[..Encoding::utf8_valid_up_to(&bytes)].split(|byte| *byte == b'\n').count();
+            return Err(format!("line {line} is not UTF-8: save the file as UTF-8, or unpack it"));
         }
-    };
-    let mut text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let line = error.as_bytes()[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
-            format!("line {line} is not UTF-8: save the file as UTF-8, or unpack it")
-        })?,
+        (Cow::Owned(text), ..) => text,
+        // A dump may be large, so its bytes are not copied.
+        (Cow::Borrowed(_), ..) => String::from_utf8(bytes).map_err(|error| error.to_string())?,
     };
     // Drops the byte order mark.
     text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());

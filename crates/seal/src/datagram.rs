@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn the_format_is_pinned() {
         let datagram = sealed(&ring(1), "hello");
-        let hex: String = datagram.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = hex::encode(&datagram);
         assert_eq!(
             hex,
             "534c494d01030100de812dac07070707070707070707070707070707\

@@ -98,7 +98,7 @@ impl Key {
 
     /// An API token. It reveals neither the key nor the token of another scope.
     pub fn token(&self, scope: Scope) -> String {
-        hex(&self.tokens[scope as usize])
+        hex::encode(&self.tokens[scope as usize])
     }
 }
 
@@ -114,12 +114,9 @@ impl FromStr for Key {
         if length != 64 {
             return Err(KeyError::Length(length));
         }
-        let mut secret = [0; 32];
-        for (at, digit) in text.chars().enumerate() {
-            // People count characters from 1.
-            let digit = digit.to_digit(16).ok_or(KeyError::Digit(at + 1))? as u8;
-            secret[at / 2] = secret[at / 2] << 4 | digit;
-        }
+        // People count characters from 1.
+        let wrong_digit = |_| KeyError::Digit(text.chars().take_while(char::is_ascii_hexdigit).count() + 1);
+        let secret: [u8; 32] = hex::FromHex::from_hex(text).map_err(wrong_digit)?;
         Ok(Key::new(&secret))
     }
 }
@@ -132,7 +129,7 @@ impl fmt::Debug for Key {
 
 impl fmt::Display for KeyName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -140,10 +137,6 @@ impl fmt::Debug for KeyName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The keys of a node, as a list such as `KEY`, `OLD,NEW` or `none,KEY`. The first one seals, and all of them open.

@@ -44,7 +44,7 @@ const CIPHERS: DefaultResolver = DefaultResolver;
 pub enum Purpose {
     /// The messages of Raft and of the other protocols between nodes.
     Link = 1,
-    /// Forwarded requests. Releases before 0.1.5 refuse such a stream.
+    /// Forwarded requests.
     Http = 2,
 }
 
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(bytes)
     }
 
     fn key(secret: u8) -> Key {

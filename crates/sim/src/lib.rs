@@ -16,7 +16,7 @@
 //! * `load`: the clients;
 //! * `checkers`: the properties that must hold;
 //! * `special`: worlds that run only SWIM, and worlds with a mishap of operation;
-//! * [`kit`]: the users' test kit.
+//! * `kit`: the users' test kit.
 //!
 //! Worlds have no threads, no real time and no copy of protocol logic.
 
@@ -27,9 +27,9 @@
 pub mod checkers;
 #[doc(hidden)]
 pub mod cluster;
-mod earlier_paths;
 #[doc(hidden)]
 pub mod faults;
+#[doc(hidden)]
 pub mod kit;
 #[doc(hidden)]
 pub mod load;
@@ -41,8 +41,7 @@ pub mod special;
 #[doc(hidden)]
 pub mod world;
 
-#[doc(hidden)]
-pub use earlier_paths::*;
+#[doc(inline)]
 pub use kit::{ApplyContext, Fault, Faults, Random, Runs, Sim, StateMachine, TestFailure};
 #[doc(hidden)]
 pub use run::plan::{Plan, PlanError};

@@ -33,7 +33,7 @@
 //! # Where to read on
 //!
 //! * [`ClusterBuilder`]: the settings of a node.
-//! * [`Cluster`]: the running node, with its members, leader, [`status`] and [`events`].
+//! * [`Cluster`]: the running node, with its members, leader, [`Status`] and [`Events`].
 //! * [`Error`] and [`SubmitError`]: what happened to an operation that failed.
 //! * [`disk`]: a state that is larger than memory.
 //! * [`http`]: forwards requests to the leader or to the owner of a key, and serves health checks.
@@ -58,7 +58,8 @@
 // cluster/                               `Cluster`, the handle of a node
 // metrics/ replicated/ services/ disk/   the further methods of `Cluster`, and their handles
 // http/                                  routes, servers and tower layers
-// start prelude testing/ contract/       the start joins the layers; tools for the tests of users
+// start prelude internal                 the start joins the layers; what users import; what only our crates import
+// testing/ contract/                     tools for the tests of users
 mod base;
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -73,7 +74,7 @@ mod memory;
 mod os;
 pub mod prelude;
 pub mod settings;
-pub mod status;
+mod status;
 pub mod storage;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -93,34 +94,21 @@ mod cluster;
 pub mod http;
 pub mod metrics;
 
-/// The events of the cluster, such as a new member or a new leader, and the stream through which an application
-/// receives them.
-pub mod events {
-    pub use crate::status::events::{Event, EventKind, Events};
-}
-
-/// The parts that only the command `slimcluster` needs. Any release may change them.
 #[doc(hidden)]
-pub mod for_cli {
-    pub use crate::driver::rehearse;
-    pub use crate::settings::values::{keys, keys_in, memory};
-    pub use crate::transport::address_wait::wait_for_address;
-    pub use crate::transport::ip::bindable;
-}
+pub mod internal;
 
-pub use base::logging;
-pub use cluster::{Cluster, CommittedLog, DeferredShutdown, Export, LastRead, StatusWatch};
+use base::logging;
+pub use cluster::{Cluster, DeferredShutdown, Export, StatusWatch};
 pub use discovery::{Discover, Seeds};
 pub use error::{
     BoxError, ChangeError, Error, ExtensionError, LeaveError, ReadError, Refused, ReplicateError, Result, StartError,
     SubmitError, TransferError,
 };
-pub use events::{Event, EventKind, Events};
-pub use memory::ElasticCache;
 pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use services::{
     Change, Entry, Guard, Hold, HoldPart, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError,
-    RateLimit, Secret, Shard, ShardError, Shards, Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
+    RateLimit, Secret, Shard, ShardError, Shards, ShownProblem, Subscription, Task, TaskError, Tick, Watch, Write,
+    WriteError,
 };
 pub use settings::builder::ClusterBuilder;
 pub use settings::consensus::Raft;
@@ -131,9 +119,11 @@ pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack
 pub use slimcluster_core::peers::topics::Unanswered;
 pub use slimcluster_core::swim::TagError;
 pub use slimcluster_core::{ClusterUuid, CommandId, Durability, Index, LogTime, NodeId, Term, WallTime};
+pub use status::events::{Event, EventKind, Events};
 pub use status::versions::{MachineVersions, NodeVersion};
 pub use status::{
-    Leader, Member, MemberState, Problem, ProblemKind, Receiving, Role, Stage, Status, StoredLog, StoredSnapshot,
+    Condition, Leader, Member, MemberState, Problem, ProblemKind, Receiving, Role, Stage, Status, StoredLog,
+    StoredSnapshot,
 };
 pub use storage::{Memory, Storage, Wal};
 pub use transport::{IpTransport, MemoryNetwork, Transport};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use slimcluster::discovery::BoxFuture;
-use slimcluster::disk::event_name;
+use slimcluster::internal::event_name;
 use slimcluster::{Cluster, ReplicateError, StateEvent};
 
 use crate::build::{Build, Handler, SKIP_VARIABLE, skipped_entries};
 use crate::engine::Engine;
-use crate::legacy::Conversion;
+use crate::legacy::start_conversion;
 use crate::migrations::Migrations;
 use crate::writer::CallOptions;
 use crate::{Command, Database, Result, events, health, shell};
@@ -106,13 +106,12 @@ impl DatabaseBuilder {
             let (engine, machine) = Engine::attach(cluster, name.clone(), build).await?;
             // This task converts a database of release 0.1.2 to the current engine. For any other database, it does
             // nothing.
-            let conversion = Conversion::start(&engine).map_err(|error| refused(error.to_string()))?;
+            start_conversion(&engine).map_err(|error| refused(error.to_string()))?;
             // These tasks report writes that hang, and note when local queries no longer need to wait for the log.
             engine.spawn(health::watch(Arc::clone(&engine)));
             engine.spawn(health::watch_catch_up(Arc::clone(&engine)));
             let migrations = Migrations::start(&engine);
-            let database =
-                Database { machine, engine, migrations, conversion, is_local: false, options: CallOptions::default() };
+            let database = Database { machine, engine, migrations, is_local: false, options: CallOptions::default() };
             // Let `slimcluster sql` use this database.
             shell::register(&database);
             Ok(database)

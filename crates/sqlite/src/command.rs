@@ -15,9 +15,8 @@ use crate::{Executed, Params, SqlError, Value};
 ///
 /// A panic fails that call alone. `apply` runs again if its commit was lost, so it should change only the database.
 ///
-/// Release 0.1.2 had another engine, which replicated commands instead of database pages. Until such a database is
-/// [converted](crate::Database::convert), `apply` runs on every node. It must then be deterministic, and a panic halts
-/// every node.
+/// Release 0.1.2 stored commands in the log instead of database pages. If your database comes from that release, keep
+/// those commands as they are: a node may replay them, and a panic there halts it.
 pub trait Command: Serialize + DeserializeOwned + Send + 'static {
     /// The name in the log. It must never change.
     const NAME: &'static str;

@@ -9,13 +9,11 @@ use slimcluster::disk::OnDisk;
 use slimcluster::{Cluster, Codec as _, Hold, MessagePack, Refused, SubmitError};
 use slimcluster_vfs::DatabaseFile;
 
-use crate::boxed::SyncBoxFuture;
 use crate::engine::Engine;
-use crate::legacy::Conversion;
 use crate::machine::{Body, Done, Machine};
 use crate::migrations::Migrations;
 use crate::writer::CallOptions;
-use crate::{Command, Executed, Params, Result, SqlError, SqlErrorKind, Statement};
+use crate::{Command, Executed, Params, Result, Statement};
 
 /// [`Database::file`] waits at least this long. A program usually exits if that call fails, and an operator needs time
 /// to start the other nodes.
@@ -31,9 +29,6 @@ pub struct Database {
     pub(crate) machine: OnDisk<Machine>,
     pub(crate) migrations: Migrations,
     pub(crate) engine: Arc<Engine>,
-    /// Converts a database of release 0.1.2, whose *statement engine* runs each write on every node, to the current
-    /// *page engine*, which replicates database pages.
-    pub(crate) conversion: Arc<Conversion>,
     /// Whether queries are local reads; see [`Database::local`].
     pub(crate) is_local: bool,
     pub(crate) options: CallOptions,
@@ -89,31 +84,13 @@ impl Database {
     /// cluster has formed and the migrations have run, for up to five minutes.
     ///
     /// # Errors
-    /// The database is not [converted](Database::convert), or the cluster has not formed.
+    /// The cluster has not formed, or a database of release 0.1.2 is not converted yet.
     pub async fn file(&self) -> Result<DatabaseFile> {
         let wait = self.options.within.max(FILE_WAIT_MIN);
         self.migrations.wait_until_usable_within(wait).await?;
-        if !self.engine.uses_page_engine(wait).await? {
-            let reason = format!("a driver needs the database converted: run `slimcluster convert {}`", self.name());
-            return Err(SqlError::new(SqlErrorKind::NotAllowed, reason).into());
-        }
+        self.engine.wait_for_page_engine(wait).await?;
         // `attached` is this database in `slimcluster-vfs`, the layer through which drivers reach its pages.
         Ok(self.engine.attached.for_drivers(self.cluster()))
-    }
-
-    /// Converts a database of release 0.1.2 to the present engine, and waits for the end. Other calls go on
-    /// meanwhile. **No node can go back to that release afterwards.** Any other database stays as it is.
-    ///
-    /// Without this call, the conversion begins when all nodes have run a newer build for a day.
-    ///
-    /// # Errors
-    /// A node has the old build, does not answer, or lacks the space for a copy of the database.
-    pub async fn convert(&self) -> Result<()> {
-        self.convert_boxed().await
-    }
-
-    fn convert_boxed(&self) -> SyncBoxFuture<'_, Result<()>> {
-        Box::pin(async move { self.conversion.finish().await })
     }
 
     /// Runs one statement. Dropping the future ends it, but it may have been applied by then.
@@ -146,8 +123,7 @@ impl Database {
             let reason = format!("the command {:?} is unknown: name it in DatabaseBuilder::command", C::NAME);
             return Err(SubmitError::from(Refused::Codec(reason)).into());
         }
-        // Test that the command decodes. The statement engine decodes it on every node, and a failure would halt all of
-        // them.
+        // A command that does not decode is the caller's mistake, so it is refused here.
         let bytes = MessagePack.encode(&command).and_then(|bytes| MessagePack.decode(&bytes).map(|_: C| bytes));
         let bytes = bytes.map_err(|error| SubmitError::from(Refused::Codec(error.to_string())))?;
         match self.write(Body::Typed { name: C::NAME.to_owned(), version: C::VERSION, bytes }).await? {

@@ -2,10 +2,9 @@
 //!
 //! The *page engine* replicates changed database pages, and serves all new databases. A database of release 0.1.2 uses
 //! the *statement engine* in `legacy` until it is converted. A *blank* database has applied no command yet, and its
-//! first command chooses the engine.
+//! first command chooses the page engine.
 //!
-//! Each node announces which kinds of commands (*variants*) its build can apply. A blank database gets the page engine
-//! only if all nodes have announced it, so that a rolling upgrade from 0.1.2 can still be rolled back.
+//! Each node announces which kinds of commands (*variants*) its build can apply.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -111,16 +110,17 @@ impl Engine {
     /// Checks which nodes can apply a variant, without sending a command. A refused command would be reported as a
     /// health problem, and an accepted one could rule out a downgrade.
     pub fn support(&self, variant: &str) -> Support {
-        let mut lacking = self.machine.nodes_without(variant);
+        let mut lacking = slimcluster::internal::nodes_without(&self.machine, variant);
         if lacking.is_empty() {
             return Support::Everywhere;
         }
         // A node that has attached the database announces `SQL` (any build of this crate) or `PAGES`
         // (`slimcluster-vfs`).
-        let [without_sql, without_pages] = [SQL, PAGES].map(|it| self.machine.nodes_without(it));
+        let [without_sql, without_pages] =
+            [SQL, PAGES].map(|it| slimcluster::internal::nodes_without(&self.machine, it));
         let is_attached = |node: &String| !without_sql.contains(node) || !without_pages.contains(node);
         // Ask again: a node that has announced its variants between the calls above must not count as an older build.
-        let still_lacking = self.machine.nodes_without(variant);
+        let still_lacking = slimcluster::internal::nodes_without(&self.machine, variant);
         if still_lacking.iter().any(|node| is_attached(node) && lacking.contains(node)) {
             lacking.retain(is_attached);
             return Support::OlderBuilds(lacking);
@@ -138,34 +138,30 @@ impl Engine {
 /// Writes.
 impl Engine {
     pub async fn write(&self, body: Body, options: &CallOptions) -> Result<Done> {
-        // `legacy::write` returns `None`, and writes nothing, if the database turns out to use the page engine.
-        if self.local.stage() != EngineStage::Pages
-            && let Some(done) = legacy::write(self, &body, options).await?
-        {
-            return Ok(done);
+        if self.local.stage() != EngineStage::Pages {
+            self.wait_for_page_engine(options.within).await?;
         }
         self.writes.call(Task::Write(body), options).await
     }
 
-    /// Whether the database uses the page engine. A blank database switches to it now, unless a node has an older
-    /// build.
-    pub fn uses_page_engine(&self, within: Duration) -> SyncBoxFuture<'_, Result<bool>> {
+    /// Waits until the database uses the page engine: for `within`, or the node's request timeout if that is longer. A
+    /// blank database switches to it now.
+    pub fn wait_for_page_engine(&self, within: Duration) -> SyncBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let began = Instant::now();
+            let left = || within.max(self.machine.cluster().request_timeout()).saturating_sub(began.elapsed());
             self.opened().await;
             // The stages are ordered: `Closed` (files not open yet), `Blank`, `Statements`, `Converting`, `Pages`.
             while self.local.stage() <= EngineStage::Blank {
-                let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
                 let mut status = self.machine.cluster().watch_status();
                 match self.choose_page_engine().await {
-                    Ok(true) => {}
-                    Ok(false) => break,
+                    Ok(()) => {}
                     Err(
                         Refused::NoLeader { .. }
                         | Refused::Overloaded
                         | Refused::Unreadable { .. }
                         | Refused::StateUnusable { .. },
-                    ) if may_wait() => {
+                    ) if !left().is_zero() => {
                         self.wait_while_blank(RETRY_AFTER_MAX, status.changed()).await;
                     }
                     Err(refused) => {
@@ -178,13 +174,17 @@ impl Engine {
                     }
                 }
             }
-            Ok(self.local.stage() == EngineStage::Pages)
+            tokio::select! {
+                _ = timeout(left(), self.local.reaches(EngineStage::Pages)) => {}
+                () = self.machine.cluster().stopped() => {}
+            }
+            legacy::unfinished_conversion(self).map_or(Ok(()), |reason| Err(Error::Unavailable(reason)))
         })
     }
 
-    /// Chooses the page engine for a blank database, by committing an empty command. Returns false if a node has an
-    /// older build. The command changes no row, so even an unknown outcome is reported as a refusal.
-    async fn choose_page_engine(&self) -> Result<bool, Refused> {
+    /// Chooses the page engine for a blank database, by committing an empty command. The command changes no row, so
+    /// even an unknown outcome is reported as a refusal.
+    async fn choose_page_engine(&self) -> Result<(), Refused> {
         // `latest` is a linearizable read. It catches up first, because another node may have chosen an engine already.
         self.machine.latest().await.map_err(|error| match error {
             ReadError::NoLeader { reason } => Refused::NoLeader { reason },
@@ -195,11 +195,10 @@ impl Engine {
         let mut status = self.machine.cluster().watch_status();
         self.wait_while_blank(ANNOUNCED_WITHIN, status.wait_for(|status| self.is_announced_by_all(status))).await;
         match self.support(PAGES) {
-            _ if self.local.stage() > EngineStage::Blank => Ok(true),
-            Support::OlderBuilds(_) => Ok(false),
-            Support::Unattached(nodes) => Err(Refused::Unreadable { nodes }),
+            _ if self.local.stage() > EngineStage::Blank => Ok(()),
+            Support::OlderBuilds(nodes) | Support::Unattached(nodes) => Err(Refused::Unreadable { nodes }),
             Support::Everywhere => match self.machine.submit(Command::nothing().into()).await {
-                Ok(_) => Ok(true),
+                Ok(_) => Ok(()),
                 Err(SubmitError::NotCommitted(refused)) => Err(refused),
                 Err(_) => Err(Refused::NoLeader { reason: "no majority has answered".to_owned() }),
             },
@@ -239,7 +238,7 @@ impl Engine {
     }
 
     /// Gives a starting node time to open its files. The wait is limited, because damaged files may never open.
-    async fn opened(&self) {
+    pub async fn opened(&self) {
         if self.local.stage() == EngineStage::Closed {
             let left = self.machine.cluster().request_timeout().saturating_sub(self.started.elapsed());
             let _ = timeout(left, self.local.reaches(EngineStage::Blank)).await;

@@ -53,7 +53,7 @@ pub enum Error {
     /// This node cannot use its database now. Nothing changed, and it is safe to try again.
     ///
     /// Migrations are still running, the database file is corrupt or being replaced, the disk has no room for a large
-    /// write, or the node has cancelled a long query.
+    /// write, the node has cancelled a long query, or a database of release 0.1.2 waits for its conversion.
     #[error("the database is not available on this node: {0}")]
     Unavailable(String),
     /// The file passed to `Database::backup` or `Database::import` cannot be used.
@@ -146,9 +146,6 @@ pub enum SqlErrorKind {
     /// Another constraint is violated, or a trigger has raised an error.
     Constraint,
     /// The statement is not supported, because it would take control of the connection, or a query tries to write.
-    ///
-    /// Or the database still has the format of release 0.1.2 and must first be converted, or its conversion cannot
-    /// begin. `compatibility/README.md` describes the conversion.
     NotAllowed,
     /// The SQL has taken too much time or memory, or its result or its changes are too large.
     Limit,

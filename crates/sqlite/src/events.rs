@@ -15,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use slimcluster::disk::event_name;
+use slimcluster::internal::event_name;
 use slimcluster::{ApplyContext, Codec as _, Index, MessagePack, StateEvent, WallTime, log};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,5 +1,5 @@
 //! The background checks of a database. One reports the health problem `slow_statement` if writes make no progress
-//! although the cluster works. The other notes when this node has caught up.
+//! although the cluster works, and `not_converted`. The other notes when this node has caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ pub(crate) async fn watch(engine: Arc<Engine>) {
         // A database of release 0.1.2 runs its SQL while it applies the log, so there a log entry may be stuck.
         let text = legacy::slow_entry(&engine, SLOW_AFTER).or_else(|| slow_call(&engine));
         engine.machine.report_problem(ProblemKind::SlowStatement, text);
+        engine.machine.report_problem(ProblemKind::NotConverted, legacy::unfinished_conversion(&engine));
     }
 }
 

@@ -1,5 +1,4 @@
-//! [`Database::import`]: replaces the database by an existing SQLite file or dump. `writer/import.rs` does the work, or
-//! `legacy` for a database of release 0.1.2.
+//! [`Database::import`]: replaces the database by an existing SQLite file or dump. `writer/import.rs` does the work.
 
 use std::path::Path;
 use std::pin::pin;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::writer::{Import, Task};
-use crate::{Database, Progress, Result};
+use crate::{Database, Progress, Result, legacy};
 
 /// An import waits at least this long for the cluster, so that a leader election does not fail it.
 const WAIT_MIN: Duration = Duration::from_secs(3_600);
@@ -36,10 +35,8 @@ impl Database {
         let path = path.as_ref().to_owned();
         let options = self.within(self.options.within.max(WAIT_MIN)).options;
         self.migrations.wait_until_usable(self.cluster()).await?;
-        // A database of release 0.1.2 replicates statements instead of database pages, so its import sends the rows.
-        if !self.engine.uses_page_engine(options.within).await? {
-            return self.import_by_rows(&path, progress).await;
-        }
+        legacy::discard_unfinished_import(&self.engine, options.within).await?;
+        self.engine.wait_for_page_engine(options.within).await?;
         // The import runs on the writer thread. Its progress comes through this channel, so that the callback runs
         // here.
         let (sender, mut reports) = watch::channel(Progress { done: 0, total: 0 });

@@ -207,13 +207,12 @@
 //! them again.
 //!
 //! Nodes with different SQLite versions can write to the same database, as long as every version supports the SQL in
-//! your schema. A database created by SlimCluster 0.1.2 has stricter rules until it is [converted](Database::convert);
-//! see `compatibility/README.md`.
+//! your schema.
 
 #![warn(missing_docs)]
 
 // Code map. There are two engines. The *page engine* runs a write on one node, and replicates the changed database
-// pages. The *statement engine* of release 0.1.2, in `legacy`, runs the SQL on every node, and serves an old database
+// pages. The *statement engine* of release 0.1.2, in `legacy`, ran the SQL on every node. It reads an old database
 // until that is converted.
 //
 // `database` is the handle. `engine` routes each call to `writer` or `readers`, which share `sql`, or to `legacy`.

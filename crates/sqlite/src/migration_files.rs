@@ -155,19 +155,11 @@ fn digits(text: &str) -> Option<String> {
 
 /// Every checkout of a file gives the same text, whatever git or an editor has done to its encoding and line ends.
 fn text(bytes: &[u8]) -> Result<String, String> {
-    let utf_16 = |unit: fn([u8; 2]) -> u16| match bytes.as_chunks() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok(),
-        _ => None,
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => utf_16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf_16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
+    let text = slimcluster_script::decode(bytes.to_vec()).ok();
     // SQLite would ignore everything after a zero byte.
     let text = text.filter(|text| !text.contains('\0')).ok_or("is not a text in UTF-8: save it as UTF-8")?;
     // With CR alone as the line end, the first comment would hide the rest of the file from SQLite.
-    let lines = text.trim_start_matches('\u{feff}').split(if text.contains('\n') { '\n' } else { '\r' });
+    let lines = text.split(if text.contains('\n') { '\n' } else { '\r' });
     Ok(lines.map(|line| line.trim_end_matches('\r')).collect::<Vec<_>>().join("\n"))
 }
 

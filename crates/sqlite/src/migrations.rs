@@ -14,11 +14,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::engine::{Engine, QUERY_TIME_MAX, Support};
-use crate::legacy::IMPORT_RUNS;
 use crate::machine::{Body, variant_of_migration};
 use crate::sql::text::check_migration;
 use crate::writer::{CallOptions, applied_migrations};
-use crate::{Error, Result, SqlError};
+use crate::{Error, Result, SqlError, legacy};
 
 /// Calls wait this long for the migrations, or for the `request_timeout` of their node if that is longer.
 const CALLS_WAIT_MIN: Duration = Duration::from_secs(5);
@@ -130,10 +129,10 @@ impl Migrator {
                 Err(error @ Error::Migration { .. }) => {
                     log!(ERROR, node, database, "{error}");
                     machine.report_problem(ProblemKind::Migration, Some(format!("in {database:?}, {error}")));
-                    // Retry only after the condition has changed. `None` means that it cannot be read now.
-                    let before = self.retry_condition().await;
+                    // Retry only after the applied migrations have changed. `true` asks for a local read.
+                    let before = self.applied(true).await.ok();
                     self.stage.send_replace(MigrationStage::Ended(Err(error)));
-                    while self.retry_condition().await.is_none_or(|now| Some(now) == before) {
+                    while self.applied(true).await.ok().is_none_or(|now| Some(now) == before) {
                         sleep(LONG_PAUSE).await;
                     }
                 }
@@ -143,13 +142,6 @@ impl Migrator {
                 }
             }
         }
-    }
-
-    /// The state whose change makes a failed migration worth retrying: whether the database is converted from the
-    /// engine of release 0.1.2, and the applied migrations.
-    async fn retry_condition(&self) -> Option<(bool, Applied)> {
-        // `true` asks for a local read, which contacts no other node.
-        Some((self.engine.local.stage() == crate::machine::EngineStage::Pages, self.applied(true).await.ok()?))
     }
 
     async fn applied(&self, is_local: bool) -> Result<Applied> {
@@ -180,7 +172,11 @@ impl Migrator {
     async fn apply(&self, number: u64, sql: &str) -> Result<Option<String>> {
         let engine = &self.engine;
         // A new database chooses its engine here. The zero duration adds no wait beyond the node's request timeout.
-        let has_pages = engine.uses_page_engine(Duration::ZERO).await?;
+        if let Err(error) = engine.wait_for_page_engine(Duration::ZERO).await {
+            // Calls must not wait for a slow conversion, because queries work meanwhile.
+            let deferred = legacy::unfinished_conversion(engine).map(|_| Some("the database is converted".to_owned()));
+            return deferred.ok_or(error);
+        }
         // Each node announces the migrations of its build, as kinds of commands (*variants*) that it can apply.
         match engine.support(&variant_of_migration(number)) {
             Support::Everywhere => {}
@@ -188,18 +184,12 @@ impl Migrator {
             // These nodes have not attached the database yet. The error makes `run` retry, and calls keep waiting.
             Support::Unattached(nodes) => return Err(SubmitError::from(Refused::Unreadable { nodes }).into()),
         }
-        // Release 0.1.2 could not read such a number.
-        if !has_pages && u32::try_from(number).is_err() {
-            return Ok(Some("the database is converted".to_owned()));
-        }
         self.set_running_reason(format!("migration {number} runs"));
         let body = Body::Migrate { number, sql: sql.to_owned() };
         match engine.write(body, &CallOptions { hold: None, within: WRITE_TIMEOUT }).await {
             Err(Error::Submit(SubmitError::NotCommitted(large @ Refused::TooLarge { .. }))) => {
                 Err(Error::of_migration(number, SqlError::invalid(format!("{large}: split it"))))
             }
-            // Calls must not wait, because one of them may complete the import.
-            Err(Error::Sql(error)) if error.message == IMPORT_RUNS => Ok(Some("the import is complete".to_owned())),
             Err(Error::Sql(error)) => Err(Error::of_migration(number, error)),
             Err(error) => Err(error),
             Ok(_) => {

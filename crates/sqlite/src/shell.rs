@@ -1,13 +1,12 @@
 //! Connects the SQL shell, `slimcluster sql`, to a [`Database`].
 //!
 //! `slimcluster-vfs` serves the shell, and knows only the current *page engine*, which replicates database pages. The
-//! [`Wrapper`] here adds this crate's SQL functions, its import, and the conversion of a database of release 0.1.2.
+//! [`Wrapper`] here adds this crate's SQL functions and its import.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::metrics::ActionAnswer;
 use slimcluster::{ExtensionError, SubmitError};
 use slimcluster_vfs::direct::{Boxed, RawConnection, Wrapper};
 
@@ -39,25 +38,13 @@ impl Wrapper for ShellWrapper {
     /// engine now. This does not wait for the migrations, because the operator may have come to repair one.
     fn prepare(&self, writes: bool) -> Boxed<'_, slimcluster::Result<()>> {
         Box::pin(async move {
-            // The zero duration adds no wait beyond the node's request timeout.
-            if self.has_pages() || writes && self.0.engine.uses_page_engine(Duration::ZERO).await? {
-                return Ok(());
+            if !writes && self.0.engine.local.stage() == EngineStage::Blank {
+                let reason = format!("the database {:?} is still empty: give --write to fill it", self.0.name());
+                return Err(ExtensionError::not_applied(409, reason).into());
             }
-            let name = self.0.name();
-            let reason = match self.0.engine.local.stage() {
-                EngineStage::Blank if !writes => {
-                    format!("the database {name:?} is still empty: give --write to fill it")
-                }
-                _ => format!(
-                    "the shell needs the present engine: upgrade all nodes, and run `slimcluster convert {name}`"
-                ),
-            };
-            Err(ExtensionError::not_applied(409, reason).into())
+            // The zero duration adds no wait beyond the node's request timeout.
+            Ok(self.0.engine.wait_for_page_engine(Duration::ZERO).await?)
         })
-    }
-
-    fn convert(&self) -> Boxed<'_, slimcluster::Result<ActionAnswer>> {
-        Box::pin(self.0.conversion.answer_operator())
     }
 
     /// Adds this crate's SQL functions to the shell's connection.

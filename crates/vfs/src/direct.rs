@@ -11,13 +11,12 @@ use std::sync::{Arc, Weak};
 
 use slimcluster::Cluster;
 use slimcluster::disk::{DiskStateMachine, OnDisk};
-use slimcluster::metrics::ActionAnswer;
 use slimcluster_pages::{Command, Pages};
 use tokio::runtime::Handle;
 
 pub use crate::ffi::{DIRECT_VFS as VFS, RawConnection, count_memory, memory_used, set_room};
 use crate::replica::{Replica, RewriteKind};
-pub use crate::session::{DirectFile, Entered};
+pub use crate::session::{DirectFile, Entered, schema_may_have_changed};
 pub use crate::transfer::checked_source;
 use crate::transfer::known_bytes;
 use crate::{DatabaseFile, Error, Failure, Options};
@@ -28,7 +27,7 @@ pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// the metrics must know it.
 pub trait Wrapper: Send + Sync {
     /// Whether the replicated file is the whole database. It is not while a database still has the engine of release
-    /// 0.1.2, until `slimcluster convert` has run, or while a new one is still empty.
+    /// 0.1.2, or while a new one is still empty.
     fn has_pages(&self) -> bool;
 
     /// Fails unless `slimcluster sql` may read the replicated file now, or with `writes` change it.
@@ -39,9 +38,6 @@ pub trait Wrapper: Send + Sync {
 
     /// Imports a SQLite file. An error has its reason, and whether the import may have happened.
     fn import<'a>(&'a self, file: &'a Path) -> Boxed<'a, Result<(), (String, bool)>>;
-
-    /// Answers `slimcluster convert`.
-    fn convert(&self) -> Boxed<'_, slimcluster::Result<ActionAnswer>>;
 }
 
 /// The names of the node and of the database whose file this thread has entered, for log lines.

@@ -66,4 +66,3 @@ pub use base::{Cause, Error, Failure, Options};
 pub use handle::{Cache, Commits, DatabaseFile, PoolHooks, attach, attach_stored, in_request};
 #[cfg(feature = "http")]
 pub use handle::{Confirm, ConfirmService};
-pub use session::schema_may_have_changed;

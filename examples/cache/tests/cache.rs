@@ -9,7 +9,7 @@ use slimcluster_harness::{Client, Node, Nodes, until};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn await_answer(node: &Node, method: &str, path: &str, body: &str) {
-    let mut client = Client::new(node.http(), PATIENCE);
+    let client = Client::new(node.http(), PATIENCE);
     until(PATIENCE, &format!("the answer {body:?} to {method} {path} at {}", node.name()), || {
         client.call(method, path).is_ok_and(|answer| answer.status == 200 && answer.body == body)
     });

@@ -1,9 +1,6 @@
 //! A webhook service without a database server or a broker. Any node takes an event, and one node delivers it.
 //! The API is for your own backend: it checks neither the callers nor the URLs of the customers.
 
-mod upgrade;
-
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::{FromRef, Path, Query, State};
@@ -14,7 +11,6 @@ use slimcluster::{BoxError, Cluster, Tick};
 use slimcluster_outbox::{self as outbox, Outbox};
 use slimcluster_queue::{Job, JobError, NewJob, Queue, Queues, Work};
 use slimcluster_sqlite::{Database, Statement};
-use tokio::sync::OnceCell;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,7 +19,7 @@ const SCHEMA: &str = "
     CREATE TABLE events (
         id INTEGER PRIMARY KEY AUTOINCREMENT, customer TEXT NOT NULL REFERENCES customers, key TEXT NOT NULL,
         body TEXT NOT NULL CHECK (json_valid(body)),
-        state TEXT NOT NULL DEFAULT 'new', -- then 'queued', and at last 'delivered' or 'dead'
+        state TEXT NOT NULL DEFAULT 'new', -- 'queued' after a failed try, and at last 'delivered' or 'dead'
         tries INTEGER NOT NULL DEFAULT 0, error TEXT, created_at TEXT DEFAULT CURRENT_TIMESTAMP, ended_at TEXT,
         UNIQUE (customer, key));
     CREATE INDEX outbox ON events (id) WHERE state = 'new';
@@ -35,11 +31,10 @@ pub async fn start(cluster: &Cluster) -> Result<Router, BoxError> {
     let queues = Queues::attach(cluster).await?;
     let courier = Courier::attach(cluster, &queues).await?;
 
-    let [a, b, c, d] = [(); 4].map(|()| courier.clone());
-    cluster.run_on_leader("old-events", move |hold| upgrade::adopt_events(a.clone(), hold))?;
-    courier.queue.work(Work::slots(64).back_off(10 * SECOND, 600 * SECOND), move |job| b.clone().deliver(job))?;
-    cluster.schedule("dead-jobs", "* * * * *", move |tick| c.clone().remove_dead_jobs(tick))?;
-    cluster.schedule("clean-up", "CRON_TZ=Europe/Berlin 0 3 * * *", move |tick| d.clone().clean_up(tick))?;
+    let [a, b, c] = [(); 3].map(|()| courier.clone());
+    courier.queue.work(Work::slots(64).back_off(10 * SECOND, 600 * SECOND), move |job| a.clone().deliver(job))?;
+    cluster.schedule("dead-jobs", "* * * * *", move |tick| b.clone().remove_dead_jobs(tick))?;
+    cluster.schedule("clean-up", "CRON_TZ=Europe/Berlin 0 3 * * *", move |tick| c.clone().clean_up(tick))?;
 
     let routes = Router::new()
         .route("/customers/{customer}", put(set_url))
@@ -73,7 +68,8 @@ async fn set_url(State(db): Db, Path(customer): Path<String>, url: String) -> Re
 
 /// The key makes the request idempotent: a repetition, such as after a 504, gets the id of the first one.
 async fn accept(State(courier): State<Courier>, Path((customer, key)): EventPath, body: String) -> Result<Json<u64>> {
-    courier.ready().await?;
+    // This needs a majority. `start` does not wait for it, so that a node without one still shows its health.
+    courier.outbox.ready().await?;
     let id = courier.add_event(&customer, &key, &body).await?;
     Ok(Json(id.ok_or((StatusCode::CONFLICT, "an event with another body has this key\n"))?))
 }
@@ -108,7 +104,6 @@ struct Courier {
     db: Database,
     queue: Queue<u64>,
     outbox: Outbox,
-    is_ready: Arc<OnceCell<()>>,
     http: ureq::Agent,
 }
 
@@ -124,16 +119,7 @@ impl Courier {
         let config = ureq::Agent::config_builder().timeout_global(Some(10 * SECOND)).max_redirects(0).proxy(None);
         let outbox = Outbox::start(&db, queues)?;
         let queue = queues.queue("deliveries")?;
-        Ok(Courier { db, queue, outbox, is_ready: Arc::default(), http: config.build().into() })
-    }
-
-    /// This needs a majority. `start` does not wait for it, so that a node without one still shows its health.
-    async fn ready(&self) -> slimcluster::Result<()> {
-        let prepare = || async {
-            self.outbox.ready().await?;
-            Ok(upgrade::prepare(&self.db).await?)
-        };
-        self.is_ready.get_or_try_init(prepare).await.copied()
+        Ok(Courier { db, queue, outbox, http: config.build().into() })
     }
 
     /// Commits the event and its job together. A repetition inserts no row, and so gets no job.

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::bootstrap;
 use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkEnd, LinkId, Meta, Output, RequestId};
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
-use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};
+use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::peers::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece, Question,
 };
@@ -474,7 +475,7 @@ impl Trial {
             nonce: Nonce(draw.edgy()),
             last: LogId::ZERO,
             format_max: peer.0.is_multiple_of(2).then_some(slimcluster_core::format::FORMAT_MAX),
-            protocol: peer.0.is_multiple_of(2).into(),
+            protocol: slimcluster_core::peers::message::PROTOCOL,
             meta: Meta { http: None, consensus: true, ..Meta::default() },
             bootstrap: Some(bootstrap),
         }

@@ -5,17 +5,13 @@ use std::collections::BTreeSet;
 
 /// Returns the text of a corpus with these inputs.
 pub fn pack(inputs: &BTreeSet<Vec<u8>>) -> String {
-    let line = |input: &Vec<u8>| input.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
-    inputs.iter().map(line).collect()
+    inputs.iter().map(|input| hex::encode(input) + "\n").collect()
 }
 
 /// Returns the inputs of a corpus, in the order of their lines.
 pub fn unpack(text: &str) -> Result<Vec<Vec<u8>>, String> {
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? << 4 | digit(pair.get(1)?)?).ok();
     let input = |(number, line): (usize, &str)| {
-        let bytes: Option<Vec<u8>> = line.as_bytes().chunks(2).map(byte).collect();
-        bytes.ok_or_else(|| format!("line {number} must consist of pairs of hexadecimal digits"))
+        hex::decode(line).map_err(|_| format!("line {number} must consist of pairs of hexadecimal digits"))
     };
     (1..).zip(text.lines()).map(input).collect()
 }

@@ -152,8 +152,7 @@ fn long_messages() -> impl Iterator<Item = Seed> {
 fn vectors(text: &str) -> impl Iterator<Item = (String, Vec<u8>)> {
     text.lines().filter_map(|line| {
         let (name, hex) = line.rsplit_once(" | ")?;
-        let bytes = hex.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-        Some((name.replace(" | ", " "), bytes.collect::<Option<Vec<u8>>>()?))
+        Some((name.replace(" | ", " "), hex::decode(hex).ok()?))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Settings as people type them.
 
-use slimcluster::{Cluster, for_cli, settings};
+use slimcluster::{Cluster, internal, settings};
 use slimcluster_backup::Backups;
 
 use crate::seeds::Seed;
@@ -28,9 +28,9 @@ pub fn variables(bytes: &[u8]) {
         assert!(error.to_string().contains("SLIMCLUSTER_"), "the error names no variable: {error}");
     }
     for (_, value) in given() {
-        let _ = (Cluster::check_cron(value), for_cli::keys(value), settings::list(value));
+        let _ = (Cluster::check_cron(value), internal::keys(value), settings::list(value));
         assert_stable(value, settings::bytes, u64::to_string);
-        assert_stable(value, for_cli::memory, u64::to_string);
+        assert_stable(value, internal::memory, u64::to_string);
         assert_stable(value, settings::port, u16::to_string);
         assert_stable(value, settings::flag, bool::to_string);
         assert_stable(value, settings::share, f64::to_string);

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::Result;
-use super::http::{self, Connection};
+use super::http;
 
 const PROBE_EVERY: Duration = Duration::from_millis(100);
 /// A node gets no requests after this many failed probes in a row. The default of Kubernetes is the same.
@@ -42,7 +42,7 @@ impl Balancer {
     /// Probes one node once, and waits until the next probe is due.
     pub fn probe(&self, node: usize) {
         let address = self.state().backends[node].address;
-        let is_ready = http::call(address, "GET /readyz").is_ok();
+        let is_ready = http::call(address, "GET /readyz", "").is_ok();
         {
             let failed = &mut self.state().backends[node].failed_probes;
             *failed = if is_ready { 0 } else { *failed + 1 };
@@ -52,11 +52,11 @@ impl Balancer {
 
     /// Sends a request to the next node that is ready.
     pub fn call(&self, request: &str, body: &str) -> Result<String> {
-        self.with_connection(|connection| connection.call(request, body))
+        self.with_node(|node| http::call(node, request, body))
     }
 
-    /// Connects to the next node that is ready. The request counts as open until `send` returns.
-    pub fn with_connection<T>(&self, send: impl FnOnce(Connection) -> Result<T>) -> Result<T> {
+    /// Chooses the next node that is ready. The request counts as open until `send` returns.
+    pub fn with_node<T>(&self, send: impl FnOnce(SocketAddr) -> Result<T>) -> Result<T> {
         let (node, address) = {
             let mut state = self.state();
             let count = state.backends.len();
@@ -66,7 +66,7 @@ impl Balancer {
             state.backends[node].open_requests += 1;
             (node, state.backends[node].address)
         };
-        let answer = Connection::open(address).and_then(send);
+        let answer = send(address);
         let mut state = self.state();
         state.backends[node].open_requests -= 1;
         state.answered += usize::from(answer.is_ok());

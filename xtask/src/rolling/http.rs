@@ -1,60 +1,40 @@
-//! A minimal HTTP client. It speaks HTTP/1.0 like a plain reverse proxy, so each answer ends with its connection.
+//! The requests of the trial. Each has a connection of its own, and the API token.
 
-use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::time::Duration;
+
+use slimcluster_harness::{Answer, Client};
 
 use super::Result;
 
 /// Generous: only a hang exceeds it.
 pub const PATIENCE: Duration = Duration::from_secs(30);
+/// The trial sets it before the first request.
+pub static TOKEN: OnceLock<String> = OnceLock::new();
 
-pub struct Connection {
-    address: SocketAddr,
-    stream: TcpStream,
+fn client(address: SocketAddr) -> Client {
+    Client::new(address, PATIENCE).with_token(TOKEN.wait())
 }
 
-impl Connection {
-    pub fn open(address: SocketAddr) -> Result<Connection> {
-        let open = || {
-            let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            io::Result::Ok(Connection { address, stream })
-        };
-        open().map_err(|error| format!("{address} cannot be reached: {error}"))
-    }
-
-    /// Sends a request such as `GET /cluster`, and returns the body of the answer. Any status but 200 is an error.
-    pub fn call(self, request: &str, body: &str) -> Result<String> {
-        io::read_to_string(self.stream(request, body)?)
-            .map_err(|error| format!("{request} got half an answer: {error}"))
-    }
-
-    /// Like [`Connection::call`], for a body that arrives over time.
-    pub fn stream(self, request: &str, body: &str) -> Result<BufReader<TcpStream>> {
-        let Connection { address, mut stream } = self;
-        let unanswered = |error: io::Error| format!("{request} got no answer from {address}: {error}");
-        let text = format!("{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(text.as_bytes()).map_err(unanswered)?;
-        let (mut answer, mut head) = (BufReader::new(stream), String::new());
-        while !head.ends_with("\r\n\r\n") {
-            if answer.read_line(&mut head).map_err(unanswered)? == 0 {
-                return Err(unanswered(io::ErrorKind::UnexpectedEof.into()));
-            }
-        }
-        match head.split(' ').nth(1).unwrap_or_default() {
-            "200" => Ok(answer),
-            status => {
-                let reason = io::read_to_string(answer).unwrap_or_default();
-                Err(format!("{request} got {status} from {address}: {}", reason.trim()))
-            }
-        }
+/// Sends a request such as `GET /cluster`, and returns the body of the answer. Any status but 200 is an error.
+pub fn call(address: SocketAddr, request: &str, body: &str) -> Result<String> {
+    let (method, path) = request.split_once(' ').unwrap_or_default();
+    match client(address).send(method, path, body) {
+        Ok(Answer { status: 200, body }) => Ok(body),
+        Ok(Answer { status, body }) => Err(format!("{request} got {status} from {address}: {}", body.trim())),
+        Err(failure) => Err(format!("{request} got no answer from {address}: {}", failure.reason())),
     }
 }
 
-/// Sends a request without a body to one node.
-pub fn call(address: SocketAddr, request: &str) -> Result<String> {
-    Connection::open(address)?.call(request, "")
+/// Like [`call`], for a `GET` whose body arrives over time.
+pub fn stream(address: SocketAddr, path: &str) -> Result<Box<dyn BufRead + Send>> {
+    match client(address).stream(path) {
+        Ok((200, body)) => Ok(Box::new(BufReader::new(body))),
+        Ok((status, _)) => Err(format!("{path} got {status} from {address}")),
+        Err(failure) => Err(format!("{path} got no answer from {address}: {}", failure.reason())),
+    }
 }
 
 /// The number after the first `label` in an answer. This is enough JSON for the trial, and needs no dependency.

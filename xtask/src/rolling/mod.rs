@@ -2,7 +2,7 @@
 //! the programs and starts it.
 //!
 //! The example `jobs` gets requests for keys and locks, and runs a schedule. The example `counter` gets commands for a
-//! state machine of its own. The example `sql` gets inserts and queries, and converts a database of 0.1.2 at the end.
+//! state machine of its own. The example `sql` gets inserts and queries, also on a database that is not converted.
 //! No request is repeated, so each failed request fails the trial.
 //!
 //! Reading order: `trial` (one run), `operator` (replaces the nodes), `balancer` (chooses the node for a request),

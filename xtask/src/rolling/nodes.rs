@@ -10,6 +10,7 @@ use super::Result;
 use super::http::{self, PATIENCE};
 
 pub const COUNT: usize = 3;
+const KEY: (&str, &str) = ("SLIMCLUSTER_KEY", "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef");
 /// The load fills this much log in a few seconds, so the nodes write snapshots all the time.
 const SNAPSHOT_BYTES: u64 = 8 << 10;
 
@@ -29,7 +30,7 @@ pub fn prepare(folder: &Path, serialization: &str) -> Vec<Node> {
     let node = |at: usize| {
         let (name, port, http) = (format!("n{}", at + 1), free[at].port(), free[COUNT + at]);
         let options = format!(
-            "--name {name} --cluster rolling --nodes {COUNT} --port {port} --http {http} --seeds {seeds} \
+            "--name {name} --cluster c --nodes {COUNT} --port {port} --http {http} --seeds {seeds} \
              --serialization {serialization} --snapshot-bytes {SNAPSHOT_BYTES}"
         );
         Node { name, http, options, folder: folder.to_owned(), process: None }
@@ -53,7 +54,7 @@ impl Node {
         let failed = |error| format!("{} cannot be started: {error}", program.display());
         let data = self.data();
         let mut command = command(program);
-        command.args(self.options.split(' ')).arg("--data").arg(&data);
+        command.args(self.options.split(' ')).arg("--data").arg(&data).env(KEY.0, KEY.1);
         self.process = Some(Process::logged(&mut command, data.with_extension("log")).map_err(failed)?);
         Ok(())
     }
@@ -65,18 +66,6 @@ impl Node {
         process.signal(Signal::TERM).map_err(|error| format!("SIGTERM cannot be sent to {name}: {error}"))?;
         let status = self.await_exit()?;
         if status.success() { Ok(()) } else { Err(format!("{} did not stop in order: {status}", self.name)) }
-    }
-
-    /// The process must exit with 2, the code of a node that did not start. Returns the last line of its output.
-    pub fn await_refusal(&mut self) -> Result<String> {
-        let status = self.await_exit().map_err(|error| format!("a start was not refused: {error}"))?;
-        let log = std::fs::read_to_string(self.data().with_extension("log")).unwrap_or_default();
-        let reason = log.lines().last().unwrap_or_default().to_owned();
-        if status.code() == Some(2) {
-            Ok(reason)
-        } else {
-            Err(format!("{} ended with {status}, not 2: {reason}", self.name))
-        }
     }
 
     fn await_exit(&mut self) -> Result<ExitStatus> {
@@ -93,8 +82,14 @@ impl Node {
     }
 
     pub fn call(&self, request: &str) -> Result<String> {
-        http::call(self.http, request).map_err(|error| format!("{}: {error}", self.name))
+        http::call(self.http, request, "").map_err(|error| format!("{}: {error}", self.name))
     }
+}
+
+/// Runs the program `slimcluster` that lies beside the new build, and returns its output.
+pub fn run_cli(new: &Path, arguments: &[&str]) -> Result<String> {
+    let mut cli = command(new.with_file_name("slimcluster"));
+    crate::output_of(cli.args(arguments).env(KEY.0, KEY.1)).map_err(|error| error.to_string())
 }
 
 /// Looks until `look` succeeds. Returns its last error if that takes too long.

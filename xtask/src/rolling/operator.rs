@@ -38,12 +38,6 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Converts the database of the example `sql`. Then each node leads for a while.
-    pub fn convert(&self, program: &Path) -> Result {
-        super::sql::convert(self.nodes, program)?;
-        (0..COUNT).try_for_each(|leader| self.let_lead(leader).map(|()| std::thread::sleep(LOAD_TIME)))
-    }
-
     /// Waits until each node has written a further snapshot. So the next build always opens a snapshot of this one.
     fn await_snapshots(&self) -> Result {
         let applied = self.nodes.iter().map(|node| number_after("\"applied\":", &node.call("GET /cluster")?));

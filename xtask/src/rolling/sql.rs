@@ -1,7 +1,8 @@
 //! The parts of a trial that only the example `sql` has: its rows, its conversion to pages, and its files.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Mutex;
 use std::{fs, thread};
 
@@ -10,12 +11,15 @@ use serde_json::{Value, json};
 use super::Result;
 use super::balancer::Balancer;
 use super::clients::Clients;
-use super::http::{Connection, number_after};
-use super::nodes::{Node, start_all, wait_for};
+use super::http::{self, number_after};
+use super::nodes::{Node, run_cli, start_all, wait_for};
 use super::verdict::{History, Write};
 
 /// The old program writes this many rows before its backup, and again before it is killed.
 const ROWS: usize = 200;
+const NOT_CONVERTED: &str = "takes writes once it is converted";
+/// Three nodes of release 0.1.2, with the names of the trial.
+const UNCONVERTED: &str = "crates/cli/tests/archives/statements/killed.tar.gz";
 
 impl Clients<'_> {
     /// The key is not unique, so an insert that is applied twice leaves two rows.
@@ -29,12 +33,17 @@ impl Clients<'_> {
         let key = format!("{client}/{step}");
         let id = self.insert(&key)?;
         let sql = format!("SELECT id FROM rows WHERE key = '{key}'");
-        let read = self.balancer.with_connection(|connection| query(connection, &sql))?;
+        let read = self.balancer.with_node(|node| query(node, &sql))?;
         if read == json!([[id]]) {
             Ok(())
         } else {
             Err(format!("{key} got the id {id}, but a later query gave {read}"))
         }
+    }
+
+    /// Like `write_row`, but a write may be refused until the database is converted. Its row must then be absent.
+    pub fn write_row_if_converted(&self, client: usize, step: usize) -> Result {
+        self.write_row(client, step).or_else(|error| if error.contains(NOT_CONVERTED) { Ok(()) } else { Err(error) })
     }
 
     fn insert(&self, key: &str) -> Result<u64> {
@@ -51,8 +60,8 @@ impl Clients<'_> {
     }
 }
 
-fn query(connection: Connection, sql: &str) -> Result<Value> {
-    let answer = connection.call("POST /sql/query", &json!({ "sql": sql }).to_string())?;
+fn query(node: SocketAddr, sql: &str) -> Result<Value> {
+    let answer = http::call(node, "POST /sql/query", &json!({ "sql": sql }).to_string())?;
     let parsed: Value = serde_json::from_str(&answer).map_err(|error| format!("{error}: {answer}"))?;
     Ok(parsed["rows"].clone())
 }
@@ -60,7 +69,7 @@ fn query(connection: Connection, sql: &str) -> Result<Value> {
 /// The node must have each acknowledged row once, and no other: in the table, and in its index.
 pub fn check_rows(node: &Node, history: &History) -> Result {
     for way in ["NOT INDEXED", "INDEXED BY rows_by_key WHERE key > ''"] {
-        let rows = query(Connection::open(node.http)?, &format!("SELECT id, key, value FROM rows {way}"))?;
+        let rows = query(node.http, &format!("SELECT id, key, value FROM rows {way}"))?;
         let rows: Vec<(u64, String, String)> = serde_json::from_value(rows).map_err(|error| error.to_string())?;
         let rows: Vec<Write> = rows.into_iter().map(|(revision, key, value)| Write { revision, key, value }).collect();
         if let faults @ [first, ..] = &history.judge_rows(&rows)[..] {
@@ -70,41 +79,20 @@ pub fn check_rows(node: &Node, history: &History) -> Result {
     Ok(())
 }
 
-/// Converts the database to pages. No node may have done that by itself.
-pub fn convert(nodes: &[Node], new: &Path) -> Result {
-    let has = |node: &Node, name: &str| files(&node.data()).iter().any(|path| path.ends_with(name));
-    if let Some(node) = nodes.iter().find(|node| has(node, "manifest")) {
-        return Err(format!("{} has converted its database before the operator asked", node.name));
-    }
-    run_cli(new, &["convert", "main", "--url", &format!("http://{}", nodes[0].http)])?;
-    wait_for(|| match nodes.iter().find(|node| !has(node, "manifest") || has(node, "database.sqlite-wal")) {
-        Some(node) => Err(format!("{} has not converted its files: {:?}", node.name, files(&node.data()))),
-        None => Ok(()),
-    })
+/// Gives the nodes a database that is not converted.
+pub fn unpack_unconverted(folder: &Path) -> Result {
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(Path::new(crate::ROOT).join(UNCONVERTED)).current_dir(folder);
+    crate::output_of(&mut tar).map(drop).map_err(|error| error.to_string())
 }
 
-/// The release must refuse each converted directory, and change no file. The nodes must not run.
-pub fn check_refusal(nodes: &mut [Node], release: &Path, new: &Path, history: &History) -> Result {
-    let contents = |node: &Node| -> BTreeMap<_, _> {
-        files(&node.data()).into_iter().map(|path| (path.clone(), fs::read(path).ok())).collect()
-    };
-    for node in nodes.iter_mut() {
-        let before = contents(node);
-        node.start(release)?;
-        let reason = node.await_refusal()?;
-        let after = contents(node);
-        if let Some(path) = before.keys().chain(after.keys()).find(|path| before.get(*path) != after.get(*path)) {
-            return Err(format!("the release has changed {} before it refused to start", path.display()));
-        }
-        println!("the release refuses the converted {}: {reason}", node.name);
-    }
-    start_with_database(nodes, new)?;
-    nodes.iter().try_for_each(|node| check_rows(node, history))?;
-    nodes.iter_mut().try_for_each(Node::stop)
+pub fn check_converted(node: &Node) -> Result {
+    let is_converted = !node.call("GET /cluster")?.contains("not_converted");
+    if is_converted { Ok(()) } else { Err(format!("{} has not converted its database", node.name)) }
 }
 
 /// The new build must open the files that the release leaves after SIGKILL, and its backup.
-pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path, converts: bool) -> Result {
+pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path) -> Result {
     let (balancer, history) = (Balancer::new(nodes.iter().map(|node| node.http)), Mutex::default());
     let clients = Clients { balancer: &balancer, history: &history };
     let backup = nodes[0].data().with_extension("backup").display().to_string();
@@ -116,7 +104,7 @@ pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path, converts:
     let unanswered = kill_under_load(nodes, &clients)?;
     start_with_database(nodes, new)?;
     clients.execute("DELETE FROM rows WHERE key = ?", &[&unanswered])?;
-    check_and_go_on(nodes, converts.then_some(new), &clients, "after SIGKILL")?;
+    check_and_go_on(nodes, &clients, "after SIGKILL")?;
 
     for data in nodes.iter().map(Node::data) {
         fs::remove_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
@@ -125,7 +113,7 @@ pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path, converts:
     run_cli(new, &["restore", &backup, &nodes[0].data().display().to_string()])?;
     start_with_database(&mut nodes[..1], new)?;
     start_with_database(&mut nodes[1..], new)?;
-    check_and_go_on(nodes, converts.then_some(new), &clients, "from the backup")
+    check_and_go_on(nodes, &clients, "from the backup")
 }
 
 /// Returns the key of the one insert whose outcome is unknown.
@@ -142,11 +130,10 @@ fn kill_under_load(nodes: &mut [Node], clients: &Clients<'_>) -> Result<String> 
     })
 }
 
-fn check_and_go_on(nodes: &mut [Node], converter: Option<&Path>, clients: &Clients<'_>, origin: &str) -> Result {
+fn check_and_go_on(nodes: &mut [Node], clients: &Clients<'_>, origin: &str) -> Result {
     let check = || nodes.iter().try_for_each(|node| check_rows(node, &clients.history()));
     check().map_err(|error| format!("{origin}: {error}"))?;
     println!("{origin}, all nodes have the {} rows", clients.history().acknowledged.len());
-    converter.map_or(Ok(()), |new| convert(nodes, new))?;
     (0..nodes.len()).try_for_each(|step| clients.write_row(2, step))?;
     check().map_err(|error| format!("{origin} and further writes: {error}"))?;
     nodes.iter_mut().try_for_each(Node::stop)
@@ -154,19 +141,5 @@ fn check_and_go_on(nodes: &mut [Node], converter: Option<&Path>, clients: &Clien
 
 fn start_with_database(nodes: &mut [Node], program: &Path) -> Result {
     start_all(nodes, program)?;
-    nodes.iter().try_for_each(|node| wait_for(|| query(Connection::open(node.http)?, "SELECT 1")).map(drop))
-}
-
-/// Runs the program `slimcluster` that lies beside the new build.
-fn run_cli(new: &Path, arguments: &[&str]) -> Result {
-    let program = new.with_file_name("slimcluster");
-    let failed = |reason: String| format!("`{} {}` has failed: {reason}", program.display(), arguments.join(" "));
-    let output =
-        slimcluster_harness::command(&program).args(arguments).output().map_err(|error| failed(error.to_string()))?;
-    if output.status.success() { Ok(()) } else { Err(failed(String::from_utf8_lossy(&output.stderr).into_owned())) }
-}
-
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+    nodes.iter().try_for_each(|node| wait_for(|| query(node.http, "SELECT 1")).map(drop))
 }

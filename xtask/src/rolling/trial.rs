@@ -9,14 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Result;
 use super::balancer::Balancer;
 use super::clients::Clients;
-use super::http::number_after;
+use super::http::{TOKEN, number_after};
 use super::nodes::{self, COUNT, Node, wait_for};
 use super::operator::Operator;
 use super::sql;
 use super::verdict::History;
 use super::watcher::Watcher;
 
-const USAGE: &str = "usage: cargo xtask rolling jobs|counter|sql[-files][-conversion] json|protobuf OLD_PROGRAM NEW_PROGRAM EMPTY_FOLDER";
+const USAGE: &str = "usage: cargo xtask rolling jobs|counter|sql[-files|-conversion] json|protobuf OLD_PROGRAM NEW_PROGRAM EMPTY_FOLDER";
 /// Each client pauses between its steps, so that three debug builds can serve all clients on two cores.
 const PAUSE: Duration = Duration::from_millis(20);
 const FAILURES_SHOWN: usize = 20;
@@ -30,7 +30,7 @@ enum Example {
 
 struct Trial {
     example: Example,
-    /// The release has the old engine of SQL.
+    /// The database has the format of release 0.1.2.
     converts: bool,
     release: PathBuf,
     new: PathBuf,
@@ -44,12 +44,15 @@ pub fn run(arguments: Vec<String>) -> bool {
 fn try_run(arguments: &[String]) -> Result {
     let [name, serialization, release, new, folder] = arguments else { return Err(USAGE.to_owned()) };
     let mut nodes = nodes::prepare(Path::new(folder), serialization);
-    let converts = name.ends_with("-conversion");
-    let example = match name.trim_end_matches("-conversion") {
+    let token = nodes::run_cli(new.as_ref(), &["token"])?;
+    TOKEN.get_or_init(|| token);
+    let converts = name == "sql-conversion";
+    let example = match name.as_str() {
         "jobs" => Example::Jobs,
         "counter" => Example::Counter,
         "sql" => Example::Sql,
-        "sql-files" => return sql::check_old_files(&mut nodes, release.as_ref(), new.as_ref(), converts),
+        "sql-conversion" => sql::unpack_unconverted(folder.as_ref()).map(|()| Example::Sql)?,
+        "sql-files" => return sql::check_old_files(&mut nodes, release.as_ref(), new.as_ref()),
         _ => return Err(USAGE.to_owned()),
     };
     Trial { example, converts, release: release.into(), new: new.into() }.run(&mut nodes)
@@ -92,11 +95,7 @@ impl Trial {
         if !failures.is_empty() {
             return Err(failures.join("\n"));
         }
-        nodes.iter_mut().try_for_each(Node::stop)?;
-        if self.converts {
-            sql::check_refusal(nodes, &self.release, &self.new, &history)?;
-        }
-        Ok(())
+        nodes.iter_mut().try_for_each(Node::stop)
     }
 
     fn upgrade_under_watch(&self, nodes: &mut [Node], clients: &Clients<'_>) -> Result {
@@ -129,6 +128,7 @@ impl Trial {
         let kinds: &[fn(&Clients<'a>, usize, usize) -> Result] = match self.example {
             Example::Jobs => &[Clients::write_key, Clients::order_invoice, Clients::write_invoice],
             Example::Counter => &[Clients::increment, Clients::increment],
+            Example::Sql if self.converts => &[Clients::write_row_if_converted, Clients::write_row_if_converted],
             Example::Sql => &[Clients::write_row, Clients::write_row],
         };
         let is_over = AtomicBool::new(false);
@@ -145,12 +145,9 @@ impl Trial {
             }
             let mut operator = Operator { nodes, balancer: clients.balancer, replaced: 0, replaced_leaders: 0 };
             let rounds = [("forward", &self.new), ("back", &self.release), ("forward again", &self.new)];
-            let mut rolled = rounds.into_iter().try_for_each(|(round, program)| {
+            let rolled = rounds.into_iter().try_for_each(|(round, program)| {
                 operator.roll(program).map_err(|error| format!("the round \"{round}\" failed: {error}"))
             });
-            if self.converts {
-                rolled = rolled.and_then(|()| operator.convert(&self.new));
-            }
             is_over.store(true, Ordering::SeqCst);
             println!("{} nodes replaced, {} of them as the leader", operator.replaced, operator.replaced_leaders);
             rolled
@@ -166,7 +163,7 @@ impl Trial {
         let path = match self.example {
             Example::Jobs => "/v1/kv/invoices/last",
             Example::Counter => "/counter",
-            Example::Sql => return sql::check_rows(node, history),
+            Example::Sql => return sql::check_converted(node).and_then(|()| sql::check_rows(node, history)),
         };
         expect(path, &history.numbers.len().to_string())?;
         history.last_values().into_iter().try_for_each(|(key, value)| expect(&format!("/v1/kv/{key}"), value))

@@ -1,11 +1,10 @@
 //! Follows every change of a key. This shows each applied write, and each run of the schedule.
 
-use std::io::{BufRead as _, BufReader};
-use std::net::TcpStream;
+use std::io::BufRead;
 
 use super::Result;
 use super::clients::Clients;
-use super::http::{number_after, text_of};
+use super::http::{self, number_after, text_of};
 use super::verdict::{WRITTEN, Write};
 
 /// Each run of the schedule writes its due time to this key.
@@ -13,7 +12,7 @@ const REPORT: &str = "reports/last";
 
 pub struct Watcher<'a> {
     clients: &'a Clients<'a>,
-    events: BufReader<TcpStream>,
+    events: Box<dyn BufRead + Send>,
     /// The id of the last whole event.
     seen: u64,
 }
@@ -21,8 +20,8 @@ pub struct Watcher<'a> {
 impl<'a> Watcher<'a> {
     /// The watcher gets all changes after this revision.
     pub fn after(seen: u64, clients: &'a Clients<'a>) -> Result<Self> {
-        let request = format!("GET /v1/watch?from={seen}");
-        let events = clients.balancer.with_connection(|connection| connection.stream(&request, ""))?;
+        let path = format!("/v1/watch?from={seen}&full_ids=false");
+        let events = clients.balancer.with_node(|node| http::stream(node, &path))?;
         Ok(Watcher { clients, events, seen })
     }
 

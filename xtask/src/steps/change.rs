@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_change_touches_the_steps_that_build_or_run_it() {
-        assert_touches("crates/sim/src/main.rs", "program-interface", "demo");
+        assert_touches("crates/cli/src/main.rs", "cli-page", "demo");
         for tests in ["crates/core/tests/protocols", "crates/wal/tests/log", "crates/pages/tests/pages"] {
             assert_touches(&format!("{tests}/main.rs"), "mutant-lints long-tests", "worlds");
         }

@@ -53,7 +53,7 @@ pub(crate) struct HeartbeatWatch {
     last: Option<Vec<u8>>,
     since: Instant,
     /// Set if this process wrote the heartbeat, and the store refused to overwrite the previous one. The heartbeat is
-    /// then in a fallback object (see `heartbeat_objects.rs`), which releases before 0.1.5 do not read.
+    /// then in a fallback object (see `heartbeat_objects.rs`).
     pub(super) refusal: Option<BackupError>,
 }
 

@@ -5,8 +5,7 @@
 //! *fallback*: a new object `heartbeats/CRC/NUMBER-RANDOM` with a rising number. `CRC` is the checksum of the frozen
 //! `heartbeat` object, so readers ignore the fallbacks as soon as anybody has overwritten that object.
 //!
-//! Each heartbeat tries the overwrite first. Releases before 0.1.5 read only `heartbeat`, and conclude that the cluster
-//! is dead if it stays the same.
+//! Each heartbeat tries the overwrite first.
 
 use std::sync::PoisonError;
 

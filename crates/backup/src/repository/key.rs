@@ -37,10 +37,10 @@ impl Key {
     }
 
     fn parse(text: &str) -> Result<Key, String> {
-        let digits: Vec<u8> = text.chars().map_while(|digit| Some(digit.to_digit(16)? as u8)).collect();
-        let problem = match (text.chars().count(), digits.len()) {
-            // Two hexadecimal digits make one byte.
-            (64, 64) => return Ok(Key::new(&std::array::from_fn(|at| digits[2 * at] << 4 | digits[2 * at + 1]))),
+        if let Ok(key) = hex::FromHex::from_hex(text) {
+            return Ok(Key::new(&key));
+        }
+        let problem = match (text.chars().count(), text.chars().take_while(char::is_ascii_hexdigit).count()) {
             _ if text.eq_ignore_ascii_case("none") => "backups are always encrypted, so remove `none`".to_owned(),
             (64, valid) => format!("a key has only hexadecimal digits, but character {} is not one", valid + 1),
             (length, _) => format!("a key has 64 hexadecimal digits, not {length} characters"),

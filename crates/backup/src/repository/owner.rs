@@ -146,8 +146,7 @@ impl HeartbeatWriter {
         }))
     }
 
-    /// The store's refusal to overwrite the previous heartbeat. The last one is then in a fallback object, which
-    /// releases before 0.1.5 do not read.
+    /// The store's refusal to overwrite the previous heartbeat. The last one is then in a fallback object.
     pub fn refusal(&self) -> Option<&BackupError> {
         self.last_written.as_ref()?.refusal.as_ref()
     }

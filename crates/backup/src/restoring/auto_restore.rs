@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use slimcluster::storage::StagedRestore;
+use slimcluster::internal::StagedRestore;
 use slimcluster::{Cluster, ProblemKind, log};
 use tokio::time::{Instant, sleep};
 

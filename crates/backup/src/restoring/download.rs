@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use futures_util::TryStreamExt as _;
-use slimcluster::storage::StagedRestore;
+use slimcluster::internal::StagedRestore;
 use tokio::sync::mpsc;
 
 use crate::error::{BackupError, Result};

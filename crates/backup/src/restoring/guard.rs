@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use slimcluster::discovery::BoxFuture;
-use slimcluster::storage::StagedRestore;
+use slimcluster::internal::StagedRestore;
 use slimcluster::{Cluster, ClusterBuilder, Extension, Problem, ProblemKind, Result, log};
 use tokio::time::{sleep, timeout};
 

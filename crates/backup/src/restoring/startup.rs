@@ -7,7 +7,7 @@ use std::future::pending;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use slimcluster::storage::StagedRestore;
+use slimcluster::internal::StagedRestore;
 use slimcluster::{Cluster, ClusterBuilder, Problem, ProblemKind, Result, Stage, Status, log, settings};
 use tokio::time::timeout;
 

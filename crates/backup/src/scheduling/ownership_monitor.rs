@@ -122,11 +122,10 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
 /// The health problem for a bucket that rejects overwrites of the heartbeat.
 fn frozen_heartbeat_problem(refusal: &BackupError) -> Problem {
     let text = format!(
-        "the backup target no longer replaces the object `heartbeat`. Backups go on, but releases before 0.1.5 cannot \
-         see that this cluster lives. {refusal}"
+        "the backup target no longer replaces the object `heartbeat`. Backups go on, and the heartbeats become new \
+         objects. {refusal}"
     );
-    let remedy =
-        "Let old versions of that object expire, or lift its lock. Until then, restore with no older tool or node";
+    let remedy = "Let old versions of that object expire, or lift its lock";
     Problem::custom("backup_heartbeat_frozen", text, remedy)
 }
 

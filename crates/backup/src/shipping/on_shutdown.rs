@@ -66,7 +66,9 @@ async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Op
     loop {
         shipped.set(Some(tail.last));
         // `None` means that log compaction has discarded the next entry.
-        let log = context.cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?;
+        let log = slimcluster::internal::committed_log(&context.cluster, Index(tail.last), PART_BYTES)
+            .await
+            .map_err(BackupError::local)?;
         // The entries are compacted, but a backup covers them. Continue after that backup.
         if log.is_none() && tail.last < start {
             tail.skip_to(start);
@@ -92,7 +94,8 @@ async fn check_same_log(context: &Context, repository: &Repository, parts: &[Log
     let last = context.cluster.status().applied_index;
     let Some(part) = parts.iter().find(|part| (part.first..=part.last).contains(&last.0)) else { return Ok(()) };
     // The read begins after the given index, and a limit of 0 bytes gives the smallest possible result.
-    let own = context.cluster.committed_log(last.prev(), 0).await.map_err(BackupError::local)?;
+    let own =
+        slimcluster::internal::committed_log(&context.cluster, last.prev(), 0).await.map_err(BackupError::local)?;
     let hash_in = |runs: &[Run]| runs.iter().find_map(|run| run.chain_at(last));
     match own.and_then(|log| hash_in(&log.runs)) {
         Some(own) if Some(own) != hash_in(&repository.download_part(context.uuid()?, part).await?) => {

@@ -123,7 +123,9 @@ impl<'a> Shipper<'a> {
         // `Claimed` is the least access that allows writing to the target.
         while self.context.has_access(Access::Claimed) && hold.is_held() {
             let round_began_at = Instant::now();
-            let Some(log) = cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?
+            let Some(log) = slimcluster::internal::committed_log(&cluster, Index(tail.last), PART_BYTES)
+                .await
+                .map_err(BackupError::local)?
             else {
                 // Log compaction has discarded the next entry.
                 self.skip_compacted(tail)?;

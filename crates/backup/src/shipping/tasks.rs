@@ -30,7 +30,7 @@ pub(crate) fn start(context: Context, recovery_window: Duration) -> slimcluster:
     let messages = context.cluster.subscribe(TOPIC).map_err(BackupError::local)?;
     // While this guard lives, a stopping node keeps its log readable for a few seconds. They begin once the node has
     // answered its last command.
-    let last_read = context.cluster.last_read();
+    let last_read = slimcluster::internal::last_read(&context.cluster);
     Ok(thread::spawn(async move || {
         let lag = ShippingLag::new();
         let turns = take_turns(&context, &repository, &lag, recovery_window);

@@ -10,6 +10,8 @@ use std::io;
 
 use futures_util::future::BoxFuture;
 use object_store::client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService};
+use quick_xml::events::Event;
+use serde::Deserialize;
 
 #[derive(Debug)]
 pub(super) struct CheckedListings(pub HttpClient);
@@ -37,28 +39,38 @@ impl HttpService for CheckedListings {
     }
 }
 
-fn flaw(xml: &str) -> Option<&'static str> {
-    if !is_listing(xml) {
-        Some("is no listing of a bucket")
-    } else if text_of(xml, "IsTruncated") == "true" && text_of(xml, "NextContinuationToken").is_empty() {
-        Some("lists only a part of the objects, because the server does not support ListObjectsV2")
-    } else {
-        None
-    }
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Paging {
+    #[serde(default)]
+    is_truncated: String,
+    #[serde(default)]
+    next_continuation_token: String,
 }
 
-/// The text of the first element with this name. A key cannot pass for one, because XML escapes its `<`.
-fn text_of<'a>(xml: &'a str, element: &str) -> &'a str {
-    let mut tags = xml.split('<').filter_map(|tag| tag.split_once('>'));
-    tags.find(|(name, _)| name.rsplit(':').next() == Some(element)).map_or("", |(_, text)| text.trim())
+fn flaw(xml: &str) -> Option<&'static str> {
+    match quick_xml::de::from_str::<Paging>(xml).ok().filter(|_| is_listing(xml)) {
+        None => Some("is no listing of a bucket"),
+        Some(page) if page.is_truncated.trim() == "true" && page.next_continuation_token.trim().is_empty() => {
+            Some("lists only a part of the objects, because the server does not support ListObjectsV2")
+        }
+        Some(_) => None,
+    }
 }
 
 /// Looks only at the root element, because `object_store` checks the rest. Amazon calls it `ListBucketResult`. Other
 /// servers may name it after the operation, `ListObjectsV2`.
 fn is_listing(xml: &str) -> bool {
-    let root = xml.split('<').skip(1).find(|tag| !tag.starts_with(['?', '!'])).unwrap_or_default();
-    let name = root.split(|letter: char| letter.is_whitespace() || letter == '>').next().unwrap_or_default();
-    name.contains("ListBucket") || name.contains("ListObjects")
+    let mut reader = quick_xml::Reader::from_str(xml);
+    loop {
+        match reader.read_event() {
+            Ok(Event::Start(root) | Event::Empty(root)) => {
+                return ["ListBucket", "ListObjects"].iter().any(|name| root.local_name().as_ref().contains(name));
+            }
+            Ok(Event::Eof) | Err(_) => return false,
+            Ok(_) => {}
+        }
+    }
 }
 
 #[cfg(test)]

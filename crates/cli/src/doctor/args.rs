@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use clap::builder::{FalseyValueParser, OsStringValueParser, Resettable::Reset};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory as _, Parser as _};
-use slimcluster_options::explained;
+use slimcluster_options::internal::explained;
 
 use crate::node::Node;
 use crate::{Arguments, Command};
@@ -36,8 +36,6 @@ fn options_of_the_agent() -> Vec<Arg> {
 fn lenient(option: Arg) -> Arg {
     let option = option.required(false).required_unless_present(Reset).requires(Reset).conflicts_with(Reset);
     match option.get_id().as_str() {
-        // Earlier releases exit with code 2 for a wrong value of these, and scripts may rely on that.
-        "port" | "data" => option,
         // Seeds may be given several times.
         "seeds" => option.value_parser(OsStringValueParser::new()).action(ArgAction::Append),
         _ if option.get_action().takes_values() => option.value_parser(OsStringValueParser::new()),

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use slimcluster::{ClusterBuilder, StartError, settings};
 use slimcluster_backup::{BackupError, Backups};
-use slimcluster_options::{Options, with_options};
+use slimcluster_options::Options;
+use slimcluster_options::internal::with_options;
 use slimcluster_wal::file_system::{Caveat, caveat};
 
 use super::args::{DoctorArgs, parse_as_agent, placeholders};
@@ -32,7 +33,7 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
     // An ephemeral node keeps its state in memory, so its disk does not matter.
     let mut ephemeral = given.get_raw("ephemeral").into_iter().flatten();
     let has_disk = !ephemeral.any(|text| settings::flag(&text.to_string_lossy()) == Ok(true));
-    let directory = if has_disk { given.get_one::<String>("data").map(PathBuf::from) } else { None };
+    let directory = if has_disk { given.get_one::<std::ffi::OsString>("data").map(PathBuf::from) } else { None };
     if let Some(directory) = &directory {
         // Without `--cluster`, the ids come from a placeholder, so accept the data of any cluster.
         report.add("data", data::examine(directory, if given.contains_id("cluster") { &cluster_ids } else { &[] }));
@@ -59,7 +60,7 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
 async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, String> {
     let Command::Agent { options, own: agent_options, etcd } = parse_as_agent(given)? else { return Ok(Vec::new()) };
     // These ports stay bound to the end, because two options may name the same one.
-    let http = std::net::TcpListener::bind(slimcluster::for_cli::bindable(options.http));
+    let http = std::net::TcpListener::bind(slimcluster::internal::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
     let etcd = etcd.bind(agent_options.requires_token()).map_err(explain_etcd_error).transpose();
@@ -86,7 +87,7 @@ async fn last_backup(backups: &Backups) -> Result<String, BackupError> {
 
 async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Report) -> Result<Vec<String>, StartError> {
     // This runs the node's own startup code up to the point at which it would contact other nodes.
-    let (rehearsal, warnings) = slimcluster::for_cli::rehearse(builder).await;
+    let (rehearsal, warnings) = slimcluster::internal::rehearse(builder).await;
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;
     report.add("settings", Ok("a node accepts these settings".to_owned()));

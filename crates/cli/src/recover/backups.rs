@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use slimcluster::storage::StagedRestore;
+use slimcluster::internal::StagedRestore;
 use slimcluster_backup::Restore;
 use slimcluster_wal::backup::{Backup, BackupError};
 

@@ -36,7 +36,6 @@ pub use survivors::{recover, verify_database};
 /// Follows a line that names the recovered or restored data directory.
 const NEXT_STEPS: &str = "\
 Start a node with it first, then the others with empty directories. They join by themselves.
-If you still run release 0.1.2: once a later release has started on this directory, you cannot go back to 0.1.2.
 ";
 const FORMER_CLUSTER_NOTICE: &str =
     "Each node of the former cluster stops when it meets this one, even if that cluster still works.\n";

@@ -58,10 +58,6 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     // Only the first row's step carries the SQL. The later steps have only parameters, and reuse it.
     let mut insert =
         Some(format!("INSERT INTO {table} ({}) VALUES ({})", names.join(", "), vec!["?"; names.len()].join(", ")));
-    // A node of release 0.1.3 begins no transaction by itself.
-    if remote.is_old_node {
-        request.add(&Sql::own("SAVEPOINT csv"));
-    }
     if table_columns.is_empty() {
         request.add(&Sql::own(&format!("CREATE TABLE IF NOT EXISTS {table} ({} TEXT)", names.join(" TEXT, "))));
     }
@@ -103,14 +99,6 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             let refuse = |remedy| format!("line {line} has {:?} in the numeric column {name:?}: {remedy}", field.text);
             params.push(match kind.read(field, quotes_all, separator).map_err(refuse)? {
                 Cell::Null if *role == Role::RequiredText => Cell::Text(String::new()),
-                // A node of release 0.1.3 takes only texts as parameters.
-                Cell::Integer(number) if remote.is_old_node => Cell::Text(number.to_string()),
-                Cell::Real { real } if remote.is_old_node => Cell::Text(real),
-                Cell::Blob { .. } if remote.is_old_node => {
-                    return Err(
-                        format!("line {line} has a blob: upgrade the node, or use the shell of its release").into()
-                    );
-                }
                 cell => cell,
             });
         }
@@ -119,9 +107,6 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             value.into_iter().for_each(|value| step[name] = value.into());
         }
         add_step(&mut request.steps, &step);
-    }
-    if remote.is_old_node {
-        request.add(&Sql::own("RELEASE csv"));
     }
     if empty_rows > 0 {
         eprintln!("empty rows left out: {empty_rows}");

@@ -135,7 +135,7 @@ fn literal(cell: &Cell) -> String {
         Cell::Bytes { text } => format!("CAST(X'{text}' AS TEXT)"),
         // `sqlite3` drops a CR before a line feed, and a NUL would end the statement.
         Cell::Text(text) if text.contains(|it: char| it.is_control() && !matches!(it, '\n' | '\t')) => {
-            literal(&Cell::Bytes { text: text.bytes().map(|byte| format!("{byte:02x}")).collect() })
+            literal(&Cell::Bytes { text: hex::encode(text) })
         }
         Cell::Text(text) => quoted(text, '\''),
     }

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use slimcluster_script::{Kind, decode, is_among};
+use slimcluster_script::{decode, is_among};
 use ureq::SendBody;
 
 use super::csv_file;
 use super::output::describe;
 use super::remote::{Cell, Part, Remote};
 use super::request::Request;
-use super::script::{self, Item, Sql};
-use super::transactions::{check_inside_transaction, normalize};
+use super::script::{self, Item};
+use super::transactions::normalize;
 use crate::node::Failure;
 use crate::text::{line, number};
 
@@ -57,8 +57,8 @@ impl TableOptions {
         self.table.first().map(String::as_str)
     }
 
-    /// Whether the request needs the form with a list of tables, which a node of release 0.1.4 does not understand.
-    fn needs_list(&self) -> bool {
+    /// Whether the options make sense only for a SQLite file.
+    fn needs_sqlite_file(&self) -> bool {
         self.table.len() > 1 || self.no_triggers
     }
 }
@@ -93,8 +93,8 @@ impl Source {
         let file = || File::open(&self.path).map_err(|error| error.to_string());
         let mut request = Request::default();
         match &self.content {
-            Content::Database { table: Some(table) } => return import_tables(remote, file()?, table, tables),
-            _ if tables.needs_list() => {
+            Content::Database { table: Some(_) } => return import_tables(remote, file()?, tables),
+            _ if tables.needs_sqlite_file() => {
                 return Err("a second --table and --no-triggers need a SQLite file".to_owned().into());
             }
             _ if tables.into.is_some() => {
@@ -107,8 +107,6 @@ impl Source {
                 return Ok("the database has the content of the file".to_owned());
             }
             Content::Csv { .. } => csv_file::add(&mut request, remote, self, &[])?,
-            // The node runs release 0.1.3.
-            Content::Script(items) if remote.is_old_node => request = for_old_node(items)?,
             Content::Script(items) => request = Request::of(remote, items)?,
         }
         request.is_atomic = true;
@@ -146,39 +144,11 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
     normalize(items, true).map(Content::Script)
 }
 
-/// Builds the request for a node of release 0.1.3, which does not wrap an import in a transaction by itself.
-fn for_old_node(items: &[Item]) -> Result<Request, String> {
-    // A leading `PRAGMA foreign_keys` must come before our `BEGIN`, because SQLite ignores it in a transaction.
-    let is_setting =
-        |item: &&Item| matches!(item.sql(), Some(Sql { kind: Kind::Pragma(it), .. }) if it.name == "foreign_keys");
-    let (settings, rest) = items.split_at(items.iter().take_while(is_setting).count());
-    let mut request = Request::default();
-    settings.iter().filter_map(Item::sql).chain([&Sql::own("BEGIN IMMEDIATE")]).for_each(|sql| request.add(sql));
-    for item in rest {
-        check_inside_transaction(item)?;
-        let sql = item.sql().ok_or("this node takes no .import within an import: upgrade it")?;
-        match sql.kind {
-            Kind::Rollback => {
-                return Err(sql.refuse(
-                    "an import must not contain ROLLBACK; sqlite3 writes one at the end of the dump of a damaged file",
-                ));
-            }
-            // The script's own transactions must not end ours. `EXPLAIN` turns these statements into no-ops.
-            Kind::Begin | Kind::Commit => request.add(&Sql { text: format!("EXPLAIN {}", sql.text), ..sql.clone() }),
-            _ => request.add(sql),
-        }
-    }
-    request.add(&Sql::own("COMMIT"));
-    Ok(request)
-}
-
 /// Imports single tables of a SQLite file. This program has no SQLite, so it uploads the file, and the node reads it.
-fn import_tables(remote: &Remote, file: File, table: &str, tables: &TableOptions) -> Result<String, Failure> {
-    // An older node refuses a list, whereas it would ignore a new field.
-    let table = if tables.needs_list() { json!(tables.table) } else { json!(table) };
+fn import_tables(remote: &Remote, file: File, tables: &TableOptions) -> Result<String, Failure> {
     let shell = json!({ "hold_writers": remote.holds_writers, "no_triggers": tables.no_triggers });
     // The body of the action `table` is one line of JSON with the options, followed by the SQLite file.
-    let head = Cursor::new(line(&json!({ "table": table, "into": tables.into, "shell": shell })));
+    let head = Cursor::new(line(&json!({ "table": tables.table, "into": tables.into, "shell": shell })));
     let mut note = String::new();
     let added = remote.send("table", SendBody::from_owned_reader(head.chain(file)), &mut |part| {
         // The node's only result is the number of rows that exist already, with other values.
@@ -193,12 +163,7 @@ fn import_tables(remote: &Remote, file: File, table: &str, tables: &TableOptions
         }
         Ok(())
     })?;
-    // This is how a node of release 0.1.4 fails to parse the list of tables.
-    let added = added.check().map_err(|failure| match failure.reason.contains("invalid type: sequence") {
-        true => "this node takes only one table, and fires its triggers: upgrade it".to_owned().into(),
-        false => failure,
-    })?;
-    Ok(format!("rows imported: {}{note}", describe(added.kept)))
+    Ok(format!("rows imported: {}{note}", describe(added.check()?.kept)))
 }
 
 /// Refuses a SQLite file with a WAL or journal beside it. Only the main file is uploaded, so their data would be lost.

@@ -225,8 +225,7 @@ fn text_of(cell: &Cell) -> Option<String> {
         Cell::Text(text) => Some(text.clone()),
         Cell::Bytes { text } => {
             // `Bytes` has the hexadecimal digits of a text that is not UTF-8.
-            let bytes = (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
-            Some(String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).into_owned())
+            Some(String::from_utf8_lossy(&hex::decode(text).unwrap_or_default()).into_owned())
         }
         _ => None,
     }

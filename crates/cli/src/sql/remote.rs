@@ -36,8 +36,6 @@ pub struct Remote {
     pub may_write: bool,
     /// `--hold-writers`: a long write may block the application's writes.
     pub holds_writers: bool,
-    /// The node runs release 0.1.3. It takes only texts as parameters, and no request options.
-    pub is_old_node: bool,
     /// The pragmas that the user has set. Each request begins with them, so they outlast a lost connection and an
     /// import.
     pub settings: Vec<Sql>,
@@ -84,14 +82,12 @@ pub struct Outcome {
     pub kept: Rows,
     /// The changed rows that were rolled back.
     pub undone: Rows,
-    /// Release 0.1.3 sends this count instead of `kept`.
-    changes: Option<u64>,
     error: Option<String>,
     /// The write may have been applied in spite of `error`.
     unknown: bool,
     /// This node does not have the shell's connection, so nothing has run.
     lost: bool,
-    /// The version of the protocol; 0 for release 0.1.3.
+    /// The version of the protocol. A line without it is no outcome.
     version: u32,
 }
 
@@ -118,12 +114,12 @@ impl Outcome {
 
 impl Remote {
     /// Chooses the database, and sends an empty request. That checks the API token before the user types or uploads
-    /// anything, and shows the node's release.
+    /// anything.
     pub fn open(node: Node, database: Option<String>, may_write: bool, holds_writers: bool) -> Result<Remote, Failure> {
         // The node's status lists its databases in one of its tables.
         let known = ClusterView::fetch(&node)?.tables.databases();
         let database = match (database, &known[..]) {
-            (_, []) => return Err(format!("{} has no database, or runs an older release", node.url()).into()),
+            (_, []) => return Err(format!("{} has no database", node.url()).into()),
             (None, [only]) => only.clone(),
             (Some(name), _) if known.contains(&name) => name,
             (given, _) => {
@@ -131,25 +127,18 @@ impl Remote {
                 return Err(printable(&format!("{problem}first name one of {}", known.join(", "))).into());
             }
         };
-        let mut remote = Remote {
+        let remote = Remote {
             node,
             database,
             may_write,
             holds_writers,
-            is_old_node: false,
             settings: Vec::new(),
             is_interrupted: Arc::default(),
             keeps_connection: false,
             connection: None,
         };
         let first = remote.send(remote.action(), "", &mut |_| Ok(())).and_then(Outcome::check);
-        remote.is_old_node = first.map_err(|failure| failure.reason)?.version == 0;
-        if remote.is_old_node && may_write {
-            eprintln!(
-                "This node runs release 0.1.3. Temporary tables last for one request, and it does not check scripts. \
-                 Upgrade the node for both."
-            );
-        }
+        first.map_err(|failure| failure.reason)?;
         Ok(remote)
     }
 
@@ -181,13 +170,10 @@ impl Remote {
         // A new id is a random number: each `RandomState` has other keys.
         let keep = self.keeps_connection.then(|| resume.unwrap_or_else(|| RandomState::new().hash_one(0)));
         let mut body = Request::default();
-        if !self.is_old_node {
-            // `whole` makes all steps one transaction, and `trial` rolls it back at the end.
-            let (whole, trial, holds) = (request.is_atomic, request.is_trial, self.holds_writers);
-            let options =
-                json!({ "resume": resume, "keep": keep, "whole": whole, "trial": trial, "hold_writers": holds });
-            add_step(&mut body.steps, &json!({ "shell": options }));
-        }
+        // `whole` makes all steps one transaction, and `trial` rolls it back at the end.
+        let (whole, trial, holds) = (request.is_atomic, request.is_trial, self.holds_writers);
+        let options = json!({ "resume": resume, "keep": keep, "whole": whole, "trial": trial, "hold_writers": holds });
+        add_step(&mut body.steps, &json!({ "shell": options }));
         self.settings.iter().for_each(|sql| body.add(sql));
         body.steps.extend(&request.steps);
         let _shown = (request.has_vacuum && self.may_write && !request.is_trial).then(|| {
@@ -226,7 +212,7 @@ impl Remote {
     }
 
     /// Asks why some work would not fit. That only saves time, because the commit checks again. So the work goes ahead
-    /// without an answer, as from a node before release 0.1.7.
+    /// without an answer.
     fn obstacle(&self, check: &str, body: &str) -> Option<String> {
         self.send(check, body, &mut |_| Ok(())).ok()?.error.as_deref().map(printable)
     }
@@ -252,11 +238,7 @@ impl Remote {
             match serde_json::from_str(&line) {
                 // A line that is not a part of the results must be the outcome.
                 Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(&line) {
-                    // Release 0.1.3 sends only one count of changed rows.
-                    Ok(old @ Outcome { version: 0, changes: Some(direct), .. }) => {
-                        return Ok(Outcome { kept: Rows { direct, indirect: 0 }, ..old });
-                    }
-                    Ok(outcome) if outcome.version > 0 || outcome.error.is_some() => return Ok(outcome),
+                    Ok(outcome) if outcome.version > 0 => return Ok(outcome),
                     _ => break,
                 },
                 _ if self.is_interrupted.load(Ordering::Relaxed) => return Err(interrupted_by("interrupted")),

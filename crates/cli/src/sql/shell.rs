@@ -89,16 +89,14 @@ impl Shell {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
         // `normalize` checks that the transactions are balanced; `false` says that this is no import, which could have
-        // a stray `BEGIN` or `COMMIT`. An old node is one of release 0.1.3.
-        let (items, is_old_node) = (normalize(items, false)?, self.remote.is_old_node);
+        // a stray `BEGIN` or `COMMIT`.
+        let items = normalize(items, false)?;
         // Split the items into parts, each of which is one request.
-        let divides = |item: &Item| item.needs_own_request() || is_old_node && matches!(item, Item::Import(_));
-        let parts: Vec<_> = items.chunk_by(|a, b| !divides(a) && !divides(b)).collect();
+        let parts: Vec<_> = items.chunk_by(|a, b| !a.needs_own_request() && !b.needs_own_request()).collect();
         // After an error in a later part, the rows in a temporary table would be lost.
         let has_temporary_table = |part: &&&[Item]| part.iter().filter_map(Item::sql).any(is_temporary);
         let rest = parts.iter().skip_while(|part| !has_temporary_table(part));
-        // An old node also drops its temporary tables after each request, so the part that creates one counts too.
-        let risky_parts = rest.filter(|part| part.iter().any(writes) || (is_old_node && has_temporary_table(part)));
+        let risky_parts = rest.filter(|part| part.iter().any(writes));
         if risky_parts.count() > 1 {
             return Err(
                 "a .dump or .import divides the writes after a temporary table into separate transactions, so an \
@@ -140,10 +138,7 @@ impl Shell {
         let outcome = self.remote.run(self.remote.action(), &request, &mut |part| self.printer.take(part));
         let printed = self.printer.end_result();
         let outcome = outcome?;
-        let has_rollback = items.iter().filter_map(Item::sql).any(|sql| sql.kind == Kind::Rollback);
-        // Release 0.1.3 does not count the committed and the rolled back rows separately.
-        let kept = if self.remote.is_old_node && has_rollback { "changed or rolled back" } else { "changed" };
-        for (effect, rows) in [(kept, outcome.kept), ("changed and rolled back", outcome.undone)] {
+        for (effect, rows) in [("changed", outcome.kept), ("changed and rolled back", outcome.undone)] {
             if rows.direct + rows.indirect > 0 {
                 eprintln!("rows {effect}: {}", describe(rows));
             }

@@ -97,8 +97,7 @@ pub fn may_write(sql: &Sql) -> bool {
     }
 }
 
-/// Whether the script itself ends the transaction after its last `RELEASE`, so that no `COMMIT` must be added. Scripts
-/// for release 0.1.3 do.
+/// Whether the script itself ends the transaction after its last `RELEASE`, so that no `COMMIT` must be added.
 fn has_own_end(rest: &[Item]) -> bool {
     let mut kinds = rest.iter().filter_map(Item::sql).map(|sql| &sql.kind);
     let next = kinds.find(|kind| matches!(kind, Kind::Begin | Kind::Savepoint(_) | Kind::Commit | Kind::Rollback));

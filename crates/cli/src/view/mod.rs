@@ -32,7 +32,6 @@ pub struct ClusterView {
     applied: u64,
     /// Why the node is waiting or has stopped. `None` if it works.
     waiting: Option<String>,
-    /// Releases 0.1.0 and 0.1.1 have neither this nor `tolerates`.
     #[serde(default)]
     problems: Vec<ProblemView>,
     /// How many more voters may fail, according to the leader.
@@ -49,8 +48,8 @@ pub struct ClusterView {
     machines: Vec<MachineView>,
     #[serde(default)]
     voters: Vec<String>,
-    /// Older builds name their voters only.
-    voter_ids: Option<Vec<String>>,
+    #[serde(default)]
+    voter_ids: Vec<String>,
     #[serde(default)]
     learners: Vec<String>,
     #[serde(default)]
@@ -192,7 +191,7 @@ impl ClusterView {
     }
 
     fn votes(&self, member: &MemberView) -> bool {
-        self.voter_ids.as_ref().map_or(self.voters.contains(&member.name), |ids| ids.contains(&member.id))
+        self.voter_ids.contains(&member.id)
     }
 
     /// The other members that should answer. One without an HTTP server may be built without the code for that.
@@ -262,6 +261,7 @@ mod tests {
 
     const ANSWER: &str = r#"{"cluster_id": "counter", "node": {"id": "0a", "name": "n1"}, "role": "follower", "term": 7,
         "leader": "n2", "commit": 12, "applied": 11, "waiting": null, "feature": 1, "leader_seconds": 734, "voters": ["n1", "n2"],
+        "voter_ids": ["0a", "0b"],
         "tasks": [{"name": "report", "state": "runs", "failures": 1, "last_error": "no disk"}],
         "log": {"first": 5, "last": 12, "bytes": 4718592}, "snapshot": null, "receiving": null, "members": [
         {"id": "0a", "name": "n1", "address": "127.0.0.1:60001", "http": "127.0.0.1:8081", "state": "alive"},
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn a_new_node_with_the_name_of_a_voter_does_not_count() {
         let view = serde_json::from_str(&ANSWER.replace("suspect", "alive")).expect("an answer");
-        let view = ClusterView { voter_ids: Some(vec!["0a".to_owned(), "0c".to_owned()]), ..view };
+        let view = ClusterView { voter_ids: vec!["0a".to_owned(), "0c".to_owned()], ..view };
         assert!(view.status(&[]).contains("no quorum"));
         assert_eq!(view.members(&[]).matches("yes").count(), 1);
     }
@@ -301,7 +301,8 @@ mod tests {
             let third =
                 format!(r#""alive"}}, {{"id": "0c", "name": "n3", "address": "", "http": {http}, "state": "alive""#);
             let view: ClusterView = serde_json::from_str(&ANSWER.replace(r#""suspect""#, &third)).expect("an answer");
-            ClusterView { voters: ["n1", "n2", "n3"].map(str::to_owned).into(), ..view }.status(&[])
+            let [voters, voter_ids] = [["n1", "n2", "n3"], ["0a", "0b", "0c"]].map(|it| it.map(str::to_owned).into());
+            ClusterView { voters, voter_ids, ..view }.status(&[])
         };
         assert!(status("null").contains("tolerates 1 failure"));
         assert!(status(r#""127.0.0.1:8083""#).contains("quorum OK · tolerates no failure"));
@@ -397,12 +398,12 @@ n2 (leader)  suspect  yes    127.0.0.1:60002  -               0b  -      -
 
     #[test]
     fn each_node_says_its_own_release() {
-        let all = [("0a", "0.1.4"), ("0b", "0.1.0")].map(|(id, version)| {
+        let all = [("0a", "0.1.9"), ("0b", "0.1.8")].map(|(id, version)| {
             let view = serde_json::from_str(&ANSWER.replacen("0a", id, 1)).expect("an answer");
             ClusterView { version: Some(version.to_owned()), ..view }
         });
-        assert!(all[0].status(&all).contains("\nslimcluster: 0.1.3 or older on n2 · 0.1.4 on n1\n"));
-        assert!(all[0].status(&all[..1]).contains("\nslimcluster: 0.1.4 on n1 · unknown on n2\n"));
+        assert!(all[0].status(&all).contains("\nslimcluster: 0.1.8 on n2 · 0.1.9 on n1\n"));
+        assert!(all[0].status(&all[..1]).contains("\nslimcluster: 0.1.9 on n1 · unknown on n2\n"));
     }
 
     #[test]

@@ -26,7 +26,7 @@ const SCOPES: &str = "
     read    GET /v1/kv, GET /v1/kv/, GET /v1/kv/{*key}, GET /v1/leader, GET /v1/locks, GET /v1/members, GET /v1/watch
     read    GET /v1/queues, GET /v1/queues/{queue}, GET /v1/queues/{queue}/dead, GET /v1/queues/{queue}/jobs
     read    GET /v1/queues/{queue}/jobs/{id}
-    admin   GET /admin/backup, POST /admin/compact, POST /admin/compare, POST /admin/convert, POST /admin/drain
+    admin   GET /admin/backup, POST /admin/compact, POST /admin/compare, POST /admin/drain
     admin   POST /admin/remove, POST /admin/run, POST /admin/slimcluster/{table}/{action}, POST /admin/snapshot
     admin   POST /admin/transfer, POST /admin/voters, POST /v1/locks/{*name_and_verb}
     admin   PUT /v1/kv/, POST /v1/kv/, DELETE /v1/kv/, PUT /v1/kv/{*key}, DELETE /v1/kv/{*key}

@@ -73,7 +73,7 @@ fn has_variable(name: &str, value: &str) -> bool {
 }
 
 async fn warnings(node: ClusterBuilder) -> String {
-    let (result, warnings) = slimcluster::for_cli::rehearse(node).await;
+    let (result, warnings) = slimcluster::internal::rehearse(node).await;
     assert!(result.is_ok());
     warnings.join("\n")
 }

@@ -5,7 +5,6 @@ mod answers;
 mod backups;
 mod commands;
 mod contract;
-mod conversion;
 mod damage;
 mod databases;
 mod edge;
@@ -36,6 +35,7 @@ mod shell_scripts;
 #[expect(dead_code, reason = "the tests of the archives need more of it")]
 mod shop;
 mod single;
+mod statements;
 mod states;
 mod terminal;
 

@@ -174,7 +174,7 @@ async fn the_automatic_restore_takes_the_last_write_and_no_command_that_halts() 
     first.shipped(&backups).await;
     let before = first.cluster.status().applied_index;
     first.tally.submit(u64::MAX).await.unwrap_err();
-    let shipped = first.cluster.committed_log(before, 1 << 20).await.unwrap().unwrap();
+    let shipped = slimcluster::internal::committed_log(&first.cluster, before, 1 << 20).await.unwrap().unwrap();
     assert!(shipped.runs.iter().all(|run| !run.payload().ends_with(&[0xff; 8])));
     first.cluster.shutdown().await;
 
@@ -197,7 +197,7 @@ async fn a_dead_place_shows_in_health_and_holds_no_log() {
     let [place, away] = ["place", "away"].map(|name| data.path().join(name));
     fs::rename(&place, &away).unwrap();
     let unshipped = cluster.status().commit_index;
-    while cluster.committed_log(unshipped, 0).await.unwrap().is_some() {
+    while slimcluster::internal::committed_log(&cluster, unshipped, 0).await.unwrap().is_some() {
         cluster.kv().put("large", vec![0; 512 << 10]).await.unwrap();
     }
     let in_gap = SystemTime::now();
@@ -258,7 +258,7 @@ async fn three_nodes_that_stop_together_ship_their_last_writes_and_a_restore_rep
 
     let directory = data.path().join("n1");
     assert_says(cli_with(KEY, data.path(), "restore place n1 --force").unwrap_err(), "--replace");
-    slimcluster::storage::StagedRestore::mark(&directory, true).unwrap();
+    slimcluster::internal::StagedRestore::mark(&directory, true).unwrap();
     assert_says(alone(data.path()).start().await.unwrap_err().to_string(), "has not finished");
     cli_with(KEY, data.path(), "restore place n1 --force --replace").unwrap();
     assert!(directory.join("given-up-1/identity").exists());

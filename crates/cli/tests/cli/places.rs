@@ -19,7 +19,7 @@ fn restored(place: &str) -> Vec<(Single, Vec<u64>)> {
     let mut all = Vec::new();
     for archive in Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/archives").read_dir().unwrap() {
         let archive = archive.unwrap().path();
-        for number in [2, 3] {
+        for number in [2, 3].into_iter().filter(|_| archive.is_file()) {
             let node = Single::new();
             output_of(Command::new("tar").arg("-xzf").arg(&archive).current_dir(&node.folder)).unwrap();
             let cli = |line: String| cli_with(KEY, node.folder.path(), &line).unwrap();

@@ -21,7 +21,7 @@ pub struct Hello {
     /// The sender is about to leave, so its cluster must not let it in again.
     pub is_leaving: bool,
     pub durability: Durability,
-    /// `None` up to release 0.1.5.
+    /// `None` from a peer that is too old to join (`peers/releases.rs`).
     pub placement: Option<Placement>,
     /// Rises with every change within one process, so that an older hello never replaces a newer one.
     pub revision: u64,

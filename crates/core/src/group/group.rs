@@ -16,7 +16,6 @@ use super::snapshots::{DamageHealer, KeptSnapshots, SnapshotReceiver, SnapshotSe
 use super::state::State;
 use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
-use crate::format::FORMAT_CONVERTED;
 use crate::health::{Condition, Health};
 use crate::io::{Event, Output, RequestId, Role, Stage, Status};
 use crate::machine::CODEC_FENCED;
@@ -263,12 +262,6 @@ impl Group {
 
     pub(crate) fn newest_snapshot(&self) -> Option<&Baseline> {
         self.snapshots.newest()
-    }
-
-    /// The format version that a peer must read to follow the log of this node. Entries of release 0.1.0 (Postcard)
-    /// will be converted, so they already need the later version.
-    pub(crate) fn format_needed(&self) -> u32 {
-        if self.raft().is_some_and(Raft::has_postcard_entries) { FORMAT_CONVERTED } else { self.state.format.version() }
     }
 
     /// The node passes a `stage` that overrides the group's own, for example during bootstrap, and its latest report

@@ -10,7 +10,7 @@ use crate::health::Causes;
 use crate::health::{Problem, ProblemKind};
 use crate::machine::{Applied, Waiting};
 use crate::peers::links::Sender;
-use crate::peers::message::{ChangeRefusal, ForwardResponse, PROTOCOL_OF_LEARNERS, PeerMessage};
+use crate::peers::message::{ChangeRefusal, ForwardResponse, PeerMessage};
 use crate::proposal::Refused;
 use crate::raft;
 use crate::snapshots::Received;
@@ -60,14 +60,10 @@ impl Group {
         }
     }
 
-    pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId, protocol: u32) {
+    pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId) {
         // The links affect the health of the cluster, so check it in this turn.
         self.health.poll_soon();
         self.state.feed(now, raft::Input::PeerConnected(peer));
-        // From this version on, an idle learner needs only one heartbeat per second.
-        if protocol >= PROTOCOL_OF_LEARNERS {
-            self.state.feed(now, raft::Input::PeerMayRest(peer));
-        }
     }
 
     pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId) {

@@ -131,7 +131,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     let missing = missing.join(", ");
     if voters.iter().any(|node| cx.has_incompatible_release(node.id)) {
         return format!(
-            "{reached} of {} voters in contact; missing: {missing}. To upgrade, {UPGRADE_REMEDY}",
+            "{reached} of {} voters in contact; missing: {missing}. To go on, {UPGRADE_REMEDY}",
             voters.len()
         );
     }

@@ -25,7 +25,7 @@ pub(super) struct Reports {
     pub(super) hindered: Option<HinderedNodes>,
     /// The zones whose loss would stop the cluster, by that judgement.
     pub(super) critical_zones: Option<Arc<[String]>>,
-    /// How many more voters may fail. The leader of an older release does not say it.
+    /// How many more voters may fail. `None` until the leader has said it.
     pub(super) tolerates: Option<usize>,
     /// At this time, the leader had led for this long.
     pub(super) leader_age: Option<(Instant, Duration)>,
@@ -120,7 +120,7 @@ impl Reports {
     }
 
     /// The pairs of voters whose link has been down for long, in either direction. The time begins when both answer the
-    /// leader, so a voter that returns raises no alarm. A voter of an older release states no findings.
+    /// leader, so a voter that returns raises no alarm.
     fn missing_links(&mut self, cx: &Context, raft: &Raft, hindered: &[(NodeId, Hindrance)]) -> Vec<[NodeId; 2]> {
         let configuration = raft.configuration();
         let is_present = |id: &NodeId| configuration.is_voter(*id) && !hindered.contains(&(*id, Hindrance::Silent));

@@ -69,7 +69,7 @@ impl<S: StateMachine> Encoding<S> {
 
     /// The remedy for a value that was written, and does not come back.
     pub const REMEDY: &str = if S::HUMAN_READABLE {
-        "use a type that also survives serde_json, such as a `String`. During an upgrade from 0.1.5, finish it first"
+        "use a type that also survives serde_json, such as a `String`"
     } else {
         "add `const HUMAN_READABLE: bool = true;` to the state machine"
     };

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(bytes)
     }
 
     // Golden vectors. These bytes are in existing logs, so a change here changes the format.

@@ -44,7 +44,7 @@ pub struct StateDigest {
     pub build: u64,
     /// Ignores the order within sequences.
     pub digest: u64,
-    /// Keeps that order. A large state has none, and neither has a node of 0.1.6.
+    /// Keeps that order. A large state has none.
     #[serde(default)]
     pub ordered: Option<u64>,
     #[serde(default)]

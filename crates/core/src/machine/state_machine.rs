@@ -344,6 +344,7 @@ impl ApplyContext {
     }
 
     /// Whether the log has format version 6 or later, so that no node of release 0.1.2 applies this command.
+    #[doc(hidden)]
     pub fn has_format_6(&self) -> bool {
         self.era.is_raised()
     }
@@ -368,13 +369,6 @@ impl ApplyContext {
         self.version
     }
 
-    /// The same as [`ApplyContext::version`]. For a command of release 0.1.0, both return the `VERSION` of the node
-    /// that submitted it.
-    #[deprecated = "use `version`"]
-    pub fn command_version(&self) -> u32 {
-        self.version
-    }
-
     /// The id of the command, by which `resubmit` finds it. In `on_deadline`, it is an id that no command has.
     pub fn command(&self) -> CommandId {
         self.command
@@ -392,6 +386,7 @@ impl ApplyContext {
 
     /// Takes the place of an event that other nodes emit here, and that this build cannot make. `name` is the
     /// `disk::event_name` of its type. The subscribers of that type learn that they have missed an event.
+    #[doc(hidden)]
     pub fn emit_lost(&self, name: String) {
         self.emit(LostEvent(name));
     }

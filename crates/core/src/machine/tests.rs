@@ -793,7 +793,7 @@ fn the_serialised_state_has_its_golden_bytes() {
     let mut host = host(&log.runs, &Typed::new());
     host.step(ALL);
     let state = serialised(&host).unwrap();
-    let hex: String = state.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex: String = hex::encode(&state);
     // The head (version, two machines, the node that has announced them, the number of sessions), the session with its
     // one reply, and the state of one machine. The reply also pins the random numbers of a command, because replicas of
     // different builds must draw the same numbers.

@@ -84,6 +84,3 @@ mod turn;
 pub use node::Node;
 
 pub use crate::options::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};
-// Programs of earlier releases use these paths.
-#[doc(hidden)]
-pub use crate::{bootstrap, io, peers};

@@ -37,7 +37,7 @@ impl Node {
         // This closure returns the evidence that a greeting comes from an old copy of a data directory, if any.
         let outdated_proof = |hello: &Hello| self.generations.outdated_proof(hello, uuid, raft).filter(|_| is_member);
         // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
-        if let Some((sender, message)) = cx.on_frame(link, bytes, raft, self.group.format_needed(), outdated_proof) {
+        if let Some((sender, message)) = cx.on_frame(link, bytes, raft, outdated_proof) {
             self.on_peer_message(sender, message);
         }
         self.take_link_events();
@@ -55,11 +55,9 @@ impl Node {
         match event {
             // `Up` and `Down` concern the link on which this node sends. It receives on the *inbound* link.
             LinkEvent::Up(hello) => {
-                // The first message tests whether the peer runs release 0.1.0, which cannot share this cluster.
-                cx.probe_release(&hello);
                 self.on_greeting(&hello);
                 self.topics.flush(hello.from, self.cx.links_mut());
-                self.group.on_link_up(now, hello.from, hello.protocol);
+                self.group.on_link_up(now, hello.from);
                 self.pass_greeting_to_bootstrap(&hello);
             }
             LinkEvent::InboundUp(hello) => {

@@ -169,11 +169,7 @@ impl Echoes {
         self.timeout
     }
 
-    pub(super) fn on_link_up(&mut self, now: Instant, peer: NodeId, answers_echoes: bool) {
-        // The peer runs an older release that knows no echoes, so its link is not monitored.
-        if !answers_echoes {
-            return self.retain(|other, _| other != peer);
-        }
+    pub(super) fn on_link_up(&mut self, now: Instant, peer: NodeId) {
         // No link was monitored, so the rounds begin now.
         if self.deadline.is_none() {
             self.next_round = now;
@@ -219,15 +215,10 @@ impl Echoes {
             monitor.round_trips.add(now, now.since(sent));
             monitor.pace = Some(pace);
             monitor.findings = findings;
-            match pace.date.map(|date| ClockOffset::of_answer(date, sent, now)) {
-                Some(Some(clock)) => {
-                    let before = monitor.clock.replace((clock, now));
-                    self.has_date_changed |= before.is_none_or(|(before, _)| clock.has_jumped_from(before));
-                }
-                // The answer was late, so the last reading is better.
-                Some(None) => {}
-                // The peer may have gone back to an older release.
-                None => monitor.clock = None,
+            // A late answer gives no reading, so the last one stays.
+            if let Some(clock) = pace.date.and_then(|date| ClockOffset::of_answer(date, sent, now)) {
+                let before = monitor.clock.replace((clock, now));
+                self.has_date_changed |= before.is_none_or(|(before, _)| clock.has_jumped_from(before));
             }
         }
         self.on_heard(now, peer);

@@ -16,19 +16,11 @@ use crate::{
     ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term, WallTime, raft,
 };
 
-/// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
-/// Version 2 adds echoes. Version 3 adds the term of a [`Question`], which older nodes ignore.
-/// Version 4 adds the date to a [`Pace`], which they ignore, too. Version 5 adds [`Change::DoWithout`], and promises
-/// that a learner keeps its leader between rare heartbeats. Version 6 adds a node's [`bootstrap::Placement`] and the
-/// zones of a [`Report`], which older nodes ignore, and promises that a leader stores the operator's choice of voters.
-/// Version 7 adds [`Findings`], and the missing links and the tolerance of a [`Report`], which older nodes ignore.
+/// The version of the messages on links that this build knows. Raise it with each message that the last release
+/// cannot decode, and send that message only to peers with the new version.
 pub const PROTOCOL: u32 = 7;
-/// The first versions with the features above.
-pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
-pub(crate) const PROTOCOL_OF_DATES: u32 = 4;
-pub(crate) const PROTOCOL_OF_LEARNERS: u32 = 5;
-pub(crate) const PROTOCOL_OF_CHOICE: u32 = 6;
-pub(crate) const PROTOCOL_OF_FINDINGS: u32 = 7;
+/// The version of the last release. A peer with a lower one is refused (`releases.rs`).
+pub(crate) const PROTOCOL_MIN: u32 = 7;
 /// The most bytes of a message or an answer of the application.
 pub const BYTES_MAX: usize = 1 << 20;
 /// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
@@ -106,18 +98,6 @@ pub enum PeerMessage {
     EchoResponse(Instant, Pace, Option<Findings>),
 }
 
-impl PeerMessage {
-    /// The lowest protocol version that has this message. An older peer would close the link.
-    pub(crate) fn protocol_needed(&self) -> u32 {
-        match self {
-            PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
-            PeerMessage::Echo(_) | PeerMessage::EchoResponse(..) => PROTOCOL_OF_ECHOES,
-            PeerMessage::Change { change: Change::DoWithout(_), .. } => PROTOCOL_OF_LEARNERS,
-            _ => 0,
-        }
-    }
-}
-
 /// A ReadIndex request for all reads that wait at one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "ReadIndex")]
@@ -126,7 +106,7 @@ pub struct Question {
     pub id: u64,
     /// The leader may answer by its lease, without asking a quorum.
     pub by_lease: bool,
-    /// The term of the asking node. It is 0 up to release 0.1.3, and no leader has that term.
+    /// The term of the asking node.
     pub term: Term,
 }
 
@@ -147,11 +127,11 @@ pub struct Pace {
     pub is_slow: bool,
     /// The node has recently given up the leadership because it was slow.
     pub has_yielded: bool,
-    /// The wall clock at the time of the answer. `None` up to release 0.1.4.
+    /// The wall clock at the time of the answer.
     pub date: Option<WallTime>,
     /// A majority of the voters has another date.
     pub has_wrong_date: bool,
-    /// The last applied entry. `None` while apply waits for a state machine, and up to release 0.1.5.
+    /// The last applied entry. `None` while apply waits for a state machine.
     pub applied: Option<Index>,
 }
 
@@ -178,7 +158,7 @@ pub struct Report {
     pub critical_zones: Option<Vec<String>>,
     /// The pairs of voters that answer the leader, but have lacked a link to each other for some seconds.
     pub unlinked: Vec<[NodeId; 2]>,
-    /// How many more voters may fail. `None` up to release 0.1.6.
+    /// How many more voters may fail.
     pub tolerates: Option<usize>,
 }
 
@@ -269,9 +249,9 @@ pub struct Hello {
     pub meta: Meta,
     /// `None` if the sender takes no part in consensus.
     pub bootstrap: Option<bootstrap::Hello>,
-    /// The highest format version that the sender reads. Releases 0.1.0 and 0.1.1 do not say it.
+    /// The highest format version that the sender reads. Release 0.1.8 requires it.
     pub format_max: Option<u32>,
-    /// The sender's [`PROTOCOL`]. It is 0 in releases 0.1.0 and 0.1.1.
+    /// The sender's [`PROTOCOL`].
     pub protocol: u32,
 }
 

@@ -1,107 +1,48 @@
-//! Keeps nodes of release 0.1.0 apart from this one. They would read its MessagePack commands as Postcard.
+//! Refuses peers whose release is too old to share a cluster with this one.
 //!
-//! The greetings of 0.1.0 and 0.1.1 look alike: they name no format. This node works with 0.1.1, so it needs
-//! other evidence.
-//!
-//! * If 0.1.0 began the log of this node, 0.1.1 cannot apply it either. So members of both releases are
-//!   refused, with the remedy.
-//! * Otherwise the first message to such a peer is one that only 0.1.0 cannot decode. That release then closes the
-//!   link, so it never gets another message.
-//!
-//! That message is called the *probe*. It is an empty `Receipt`, which otherwise serves flow control.
+//! A peer is refused only once both nodes name the same cluster. Until then, they exchange the messages of the
+//! bootstrap. So an empty node, old or new, learns that the cluster exists, and founds no second one.
 
-use std::time::Duration;
+use super::message::{Hello, PROTOCOL_MIN};
+use crate::NodeId;
+use crate::sorted::VecSet;
 
-use super::links::Links;
-use super::message::{Hello, PeerMessage};
-use crate::format::FORMAT_FIRST;
-use crate::io::Lane;
-use crate::outbox::Outbox;
-use crate::sorted::{VecMap, VecSet};
-use crate::warnings::Subject;
-use crate::{Instant, NodeId};
-
-/// A link that ends within this time counts as closed because of the probe.
-const CLOSES_WITHIN: Duration = Duration::from_secs(1);
-/// A peer may close one link by chance, for example because its cluster has just formed.
-const CLOSED_IN_A_ROW: u32 = 5;
-/// At this number of peers, all are forgotten. That only delays a warning.
+/// At this number of peers, all are forgotten. That only delays a hint in the status.
 const PEERS_MAX: usize = 1_024;
 
-pub(crate) const UPGRADE_REMEDY: &str = "stop all nodes, then start all of them with the new build";
+pub(crate) const UPGRADE_REMEDY: &str =
+    "upgrade release by release, or stop all nodes and start all of them with the new build";
 
-/// The peers whose greetings name no format.
+/// The peers whose last greeting was refused because of their release.
 #[derive(Debug, Default)]
-pub(crate) struct OlderPeers {
-    probes: VecMap<NodeId, Probe>,
-    refused: VecSet<NodeId>,
-}
-
-#[derive(Debug)]
-struct Probe {
-    name: String,
-    sent: Instant,
-    closed_in_a_row: u32,
-}
+pub(crate) struct OlderPeers(VecSet<NodeId>);
 
 impl OlderPeers {
-    /// Call this before any other message goes out on a new link.
-    pub(crate) fn probe(&mut self, now: Instant, hello: &Hello, links: &mut Links) {
-        self.refused.remove(&hello.from);
-        // A greeting that names a format comes from 0.1.2 or later, which needs no probe.
-        if hello.format_max.is_some() {
-            self.probes.remove(&hello.from);
-            return;
+    pub(crate) fn on_refused(&mut self, peer: NodeId) {
+        if self.0.len() >= PEERS_MAX {
+            self.0.clear();
         }
-        // Release 0.1.1 ignores a receipt on this link.
-        links.send(hello.from, Lane::Control, &PeerMessage::Receipt(0));
-        if self.probes.len() >= PEERS_MAX {
-            self.probes.clear();
-        }
-        let closed_in_a_row = self.probes.get(&hello.from).map_or(0, |probe| probe.closed_in_a_row);
-        self.probes.insert(hello.from, Probe { name: hello.name.clone(), sent: now, closed_in_a_row });
+        self.0.insert(peer);
     }
 
-    pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId, links: &mut Links, outbox: &mut Outbox) {
-        let Some(probe) = self.probes.get_mut(&peer) else { return };
-        let is_quick = now.since(probe.sent) < CLOSES_WITHIN;
-        probe.closed_in_a_row = if is_quick { probe.closed_in_a_row.saturating_add(1) } else { 0 };
-        if probe.closed_in_a_row >= CLOSED_IN_A_ROW {
-            let text = format!(
-                "{} closes every connection after the greeting, as release 0.1.0 does. That release cannot share a \
-                 cluster with later ones: {UPGRADE_REMEDY}",
-                probe.name
-            );
-            outbox.warn_of(now, Subject::Release, text);
-            links.back_off(now, peer);
-        }
+    pub(crate) fn on_welcomed(&mut self, peer: NodeId) {
+        self.0.remove(&peer);
     }
 
-    pub(crate) fn on_too_old(&mut self, now: Instant, peer: NodeId, reason: String, outbox: &mut Outbox) {
-        if self.refused.len() >= PEERS_MAX {
-            self.refused.clear();
-        }
-        self.refused.insert(peer);
-        outbox.warn_of(now, Subject::Release, reason);
-    }
-
-    /// Whether the last greeting of this peer was refused because of its release.
-    pub(crate) fn has_incompatible_release(&self, peer: NodeId) -> bool {
-        self.refused.contains(&peer)
+    pub(crate) fn contains(&self, peer: NodeId) -> bool {
+        self.0.contains(&peer)
     }
 }
 
-/// Why the sender of `hello` cannot follow a log of the version `needed`. Both nodes log this text.
-///
-/// A new node must first learn from a greeting that the cluster exists. Otherwise it might form a second one.
-pub(crate) fn too_old(hello: &Hello, own: &Hello, needed: u32) -> Option<String> {
-    let known = hello.format_max.unwrap_or(FORMAT_FIRST);
-    // A new node names no uuid yet, so it is refused only after it has learned that of this cluster.
-    (known < needed && hello.uuid == own.uuid).then(|| {
+/// Why the sender of `hello` is refused. Both nodes log this text.
+pub(crate) fn too_old(hello: &Hello, own: &Hello) -> Option<String> {
+    // Without consensus on both sides, there is no bootstrap to wait for.
+    let has_bootstrap = hello.bootstrap.is_some() && own.bootstrap.is_some();
+    let is_settled = !has_bootstrap || hello.uuid.is_some() && hello.uuid == own.uuid;
+    (hello.protocol < PROTOCOL_MIN && is_settled).then(|| {
         format!(
-            "{} runs an older release, which reads format version {known}. Release 0.1.0 began this cluster, and \
-             the new build continues it in version {needed}, so they cannot share it: {UPGRADE_REMEDY}",
-            hello.name
+            "{} runs a release before 0.1.7, which cannot share a cluster with the release of {}: {UPGRADE_REMEDY}",
+            hello.name, own.name
         )
     })
 }

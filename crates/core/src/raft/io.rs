@@ -40,8 +40,6 @@ pub enum Input {
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),
     PeerDisconnected(NodeId),
-    /// The connected peer runs a release that needs only one heartbeat per second while it is an idle learner.
-    PeerMayRest(NodeId),
     /// This node has restarted. Before that, it may have promised a leader not to vote for others for a while, and a
     /// lease read may rely on that.
     Restarted,

@@ -331,11 +331,7 @@ impl Leader {
             progress.on_heartbeat(state.now, state.timeouts.resend());
             let has_all = progress.is_replicating() && progress.match_index() == commit;
             // An idle learner gets fewer heartbeats. A voter needs them all, or it would start an election.
-            if is_idle
-                && has_all
-                && state.accept_rare_heartbeats.contains(&id)
-                && !state.log.configuration().is_voter(id)
-            {
+            if is_idle && has_all && !state.log.configuration().is_voter(id) {
                 progress.rest.on_heartbeat(state.now, self.round, progress.round(), commit, &state.timeouts);
             } else {
                 progress.rest.end();

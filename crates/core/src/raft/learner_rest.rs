@@ -1,8 +1,7 @@
 //! Reduces the heartbeats to an idle learner to one per second. Such a learner is said to *rest*.
 //!
 //! Frequent heartbeats make elections quick, and a learner takes no part in them. Entries and commits still reach it at
-//! once, and so does the first message of a new leader. A learner of an older release would forget its leader between
-//! two heartbeats, so only peers rest whose release supports it.
+//! once, and so does the first message of a new leader.
 //!
 //! In each second, the leader sends heartbeats at the full rate until the learner has answered one. So a lost message
 //! does not cost a whole second. For the remainder, the leader assumes that the learner is in contact, and no other

@@ -69,11 +69,6 @@ impl Log {
         self.summary.last()
     }
 
-    /// Whether the log has entries of release 0.1.0, which encoded its commands with Postcard.
-    pub(super) fn has_postcard_entries(&self) -> bool {
-        self.summary.has_postcard_entries()
-    }
-
     pub(super) fn chain(&self) -> u64 {
         self.summary.chain()
     }

@@ -400,11 +400,6 @@ impl Raft {
         self.state.log.configured_at()
     }
 
-    /// Whether the log still has entries of release 0.1.0.
-    pub(crate) fn has_postcard_entries(&self) -> bool {
-        self.state.log.has_postcard_entries()
-    }
-
     /// The latest configuration, if it is committed and not joint.
     pub fn committed_configuration(&self) -> Option<&Configuration> {
         let is_committed = self.state.log.configured_at().index <= self.state.commit();
@@ -489,10 +484,6 @@ impl Raft {
 
     fn on_input(&mut self, input: Input) -> Result<Transition, Fatal> {
         let state = &mut self.state;
-        // The next connection may lead to another release. `PeerMayRest` follows if it accepts rare heartbeats.
-        if let Input::PeerConnected(peer) | Input::PeerDisconnected(peer) = &input {
-            state.accept_rare_heartbeats.remove(peer);
-        }
         match (input, &mut self.role) {
             (Input::Message { from, message }, _) => return self.on_message(from, message),
             (Input::Timeout, RoleState::Leader(leader)) => return leader.on_timeout(state),
@@ -526,7 +517,6 @@ impl Raft {
                 }
             }
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
-            (Input::PeerMayRest(peer), _) => _ = state.accept_rare_heartbeats.insert(peer),
             (Input::Restarted, _) => state.refuse_votes_after_restart(),
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
             (Input::HandOver(to), RoleState::Leader(leader)) => leader.begin_transfer(state, to),

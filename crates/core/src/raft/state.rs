@@ -19,7 +19,7 @@ use super::watermark::Watermark;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::sorted::{VecMap, VecSet};
+use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::timeouts::{LEARNER_REST, Timeouts};
 use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTime, WriteSeq};
@@ -43,8 +43,6 @@ pub(super) struct State {
     pub(super) log: Log,
     /// The process is stopping, so this node never starts an election again.
     pub(super) has_resigned: bool,
-    /// The connected peers that accept rare heartbeats while they are learners.
-    pub(super) accept_rare_heartbeats: VecSet<NodeId>,
     /// How well this node could lead, by its own health.
     fitness: Fitness,
     /// The storage has failed to read entries for a peer. A snapshot at this index replaces them. The time is that of
@@ -157,7 +155,6 @@ impl State {
             wall_time: WallTime(0),
             tenure_ended: None,
             has_resigned: false,
-            accept_rare_heartbeats: VecSet::new(),
             fitness: Fitness::Fit,
             unreadable: None,
             rng: Random::new(rng_seed),

@@ -274,7 +274,7 @@ mod tests {
     }
 
     fn hex(message: &Message) -> String {
-        BootstrapRecord::from(message).encode_to_vec().iter().map(|byte| format!("{byte:02x}")).collect()
+        ::hex::encode(BootstrapRecord::from(message).encode_to_vec())
     }
 
     // Golden vectors: another build may send these bytes.

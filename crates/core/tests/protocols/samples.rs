@@ -72,7 +72,7 @@ pub fn command(term: Term, first: Index, chain: u64, number: u64) -> Run {
 }
 
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Compares with a file in `testvectors`, or rewrites it if `UPDATE_GOLDEN` is set.

@@ -13,7 +13,7 @@ use http::uri::PathAndQuery;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use prost::Message;
-use slimcluster::transport::NoSigpipeStream;
+use slimcluster::internal::NoSigpipeStream;
 use slimcluster::{BoxError, settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -14,7 +14,7 @@ use futures_util::FutureExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use slimcluster::transport::NoSigpipeStream;
+use slimcluster::internal::NoSigpipeStream;
 use slimcluster::{Cluster, StartError, log};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use slimcluster::status::LimitWarning;
+use slimcluster::internal::LimitWarning;
 use slimcluster::{Cluster, MessagePack, ReplicateError, Status};
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -12,7 +12,7 @@ use crate::mutants::mutant;
 
 /// The *main file*: the database as of the last checkpoint.
 pub const MAIN_FILE: &str = "database.sqlite";
-/// The name of the main file while `slimcluster convert` moves a database of release 0.1.2 to this store. The old
+/// The name of the main file while the conversion moves a database of release 0.1.2 to this store. The old
 /// engine's file has the usual name until then.
 pub const CONVERTED_FILE: &str = "converted.sqlite";
 /// The file from which recovery starts. It names the others.

@@ -29,7 +29,7 @@ use crate::mutants::mutant;
 use crate::{Limits, PageError};
 
 const MAGIC: [u8; 8] = *b"SLIMPAGE";
-/// Ends the image of a database that `slimcluster convert` is moving from the engine of release 0.1.2 to this store.
+/// Ends the image of a database that the conversion is moving from the engine of release 0.1.2 to this store.
 /// Such an image begins with the old engine's file, whose size stands just before these bytes.
 pub const CONVERTING_MAGIC: [u8; 8] = *b"SLIMBOTH";
 

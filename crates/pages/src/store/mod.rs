@@ -57,8 +57,7 @@
 //! Release 0.1.2 replicated SQL statements instead of blocks, and its databases must be converted to the format above.
 //! The code for that is in `crates/sqlite/src/legacy/mod.rs`. An unconverted database is a file `database.sqlite` with
 //! an SQLite write-ahead log (WAL). Each database page ends with an 8-byte checksum, and the table `_slimcluster_state`
-//! holds the bookmark. The file `upgraded.note` records since when all nodes have been running a newer release, because
-//! the conversion starts automatically after one day.
+//! holds the bookmark. Releases up to 0.1.8 may have left a file `upgraded.note`, which nothing reads.
 //!
 //! The old database stays in use during the conversion:
 //!

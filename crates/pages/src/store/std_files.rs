@@ -22,7 +22,7 @@ use crate::scratch::{self, GrowthLimit};
 
 pub struct StdFolder {
     path: PathBuf,
-    /// The real name of the main file. The store always calls it [`MAIN_FILE`], but while `slimcluster convert` moves a
+    /// The real name of the main file. The store always calls it [`MAIN_FILE`], but while the conversion moves a
     /// database of release 0.1.2 to this store, the old engine's file still has that name.
     main: &'static str,
     /// The conversion has ended, so `main` no longer applies.

@@ -51,7 +51,7 @@ impl StoppedStore {
 /// Whether the folder belongs to this kind of state machine: it has a manifest, or a main file and a journal. With two
 /// signs, a store is still recognized after the loss of any one file.
 fn is_store(folder: &Path) -> Result<bool, DiskError> {
-    // A database of release 0.1.2 is in the middle of `slimcluster convert`, and still belongs to its old engine.
+    // A database of release 0.1.2 is in the middle of the conversion, and still belongs to its old engine.
     if folder.join(CONVERTED_FILE).exists() {
         return Ok(false);
     }

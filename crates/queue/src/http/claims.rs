@@ -13,7 +13,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response, Result};
 use serde::{Deserialize, Serialize};
-use slimcluster::http::input::{Content, LongWait, NoParameters, whole_number};
+use slimcluster::internal::{Content, LongWait, NoParameters, whole_number};
 use tokio::time::{Instant, sleep_until};
 
 use super::taking::take;

@@ -33,7 +33,7 @@ use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use slimcluster::http::input::Invalid;
+use slimcluster::internal::Invalid;
 
 use crate::{JobId, Queue, QueueError, Queues};
 

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use slimcluster::http::input::{Content, Invalid, NoParameters, Parameters};
+use slimcluster::internal::{Content, Invalid, NoParameters, Parameters};
 
 use super::{Api, Payload, QueuePath, done_or_conflict, refused};
 use crate::error::check_range;

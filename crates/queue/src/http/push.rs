@@ -6,7 +6,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response, Result};
 use serde::{Deserialize, Serialize};
 use slimcluster::WallTime;
-use slimcluster::http::input::{Content, Invalid, Parameters};
+use slimcluster::internal::{Content, Invalid, Parameters};
 
 use super::QueuePath;
 use crate::new_job::Options;

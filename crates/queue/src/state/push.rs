@@ -71,6 +71,7 @@ impl Backlog {
     }
 
     /// The size of all receipts, idempotency keys and unique names.
+    #[cfg(test)]
     pub fn key_bytes(&self) -> u64 {
         self.duplicates.bytes()
     }

@@ -163,10 +163,10 @@ async fn a_job_shows_its_times_and_only_a_real_change_raises_the_format() {
     assert_eq!(queue.clear(&JobFilter::default().key("none")).await, Ok(0));
     let delayed = push(NewJob::new(2).delay(HOUR)).await;
     assert!(is_now(ready.ready_at) && is_now(delayed.ready_at.map(|date| date - HOUR)) && is_now(delayed.pushed_at));
-    assert!(!test.node(0).has_format_6());
+    assert!(!slimcluster::internal::has_format_6(test.node(0)));
 
     assert_eq!(queue.clear(&JobFilter::default()).await, Ok(2));
-    assert!(test.node(0).has_format_6());
+    assert!(slimcluster::internal::has_format_6(test.node(0)));
     assert_eq!(push(NewJob::new(3)).await.started_at, None);
     desk.work(queue, 1);
     let started = desk.next().await;

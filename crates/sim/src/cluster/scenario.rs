@@ -17,8 +17,6 @@ pub trait Scenario: Sized + 'static {
     type Notes: Default;
     /// The application in one process.
     type App;
-    /// Whether some processes read like an older release.
-    const HAS_OLDER_PEERS: bool;
 
     /// Registers the state machines of a process that starts.
     fn new_app(cluster: &mut Cluster<Self>, at: Endpoint, host: &mut Host, own: &Identity)

@@ -86,15 +86,15 @@ pub(super) fn command<S: StateMachine>(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "a deadline".to_owned() };
     let command =
         (S::ENCODING.decode_command)(Default::default(), Encoding::<S>::CODEC, bytes).ok().and_then(|it| json(&it));
-    line(command.map_or_else(|| hex(bytes), |value| value.to_string()))
+    line(command.map_or_else(|| hex::encode(bytes), |value| value.to_string()))
 }
 
 pub(super) fn reply<S: StateMachine>(bytes: &[u8]) -> String {
-    line(reply_value::<S>(bytes).map_or_else(|| hex(bytes), |value| value.to_string()))
+    line(reply_value::<S>(bytes).map_or_else(|| hex::encode(bytes), |value| value.to_string()))
 }
 
 pub(super) fn state<S: StateMachine>(bytes: &[u8]) -> String {
-    line(state_value::<S>(bytes).map_or_else(|| hex(bytes), |value| value.to_string()))
+    line(state_value::<S>(bytes).map_or_else(|| hex::encode(bytes), |value| value.to_string()))
 }
 
 pub(super) fn difference<S: StateMachine>(first: (&str, &[u8]), second: (&str, &[u8])) -> String {
@@ -167,11 +167,7 @@ fn pretty(value: &Value) -> Vec<String> {
 }
 
 fn dump(bytes: &[u8]) -> Vec<String> {
-    bytes.chunks(16).enumerate().map(|(at, chunk)| format!("{:08x} {}", at * 16, hex(chunk))).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    bytes.chunks(16).enumerate().map(|(at, chunk)| format!("{:08x} {}", at * 16, hex::encode(chunk))).collect()
 }
 
 /// The lines that differ, after up to two equal ones.
@@ -277,8 +273,11 @@ mod tests {
                 text.starts_with("both states read [7,8]\nand their bytes differ: reading them back drops"),
                 "{text}"
             );
-            let bytes =
-                format!("  - written\n  + read back, written again\n  - 00000000 {}\n  + 00000000 {}", hex(a), hex(b));
+            let bytes = format!(
+                "  - written\n  + read back, written again\n  - 00000000 {}\n  + 00000000 {}",
+                hex::encode(a),
+                hex::encode(b)
+            );
             assert!(text.ends_with(&bytes) && !text.contains("order"), "{text}");
         }
     }

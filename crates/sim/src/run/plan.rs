@@ -22,7 +22,7 @@ const SEED_MAX: u64 = i64::MAX as u64;
 pub struct Plan {
     /// The seed of all random choices during the run.
     pub seed: u64,
-    /// The parameters of the world. Programs for 0.1.0 use the names of this field and the next.
+    /// The parameters of the world.
     pub swarm: Parameters,
     /// The faults, in order of time.
     pub strikes: Vec<OneFault>,

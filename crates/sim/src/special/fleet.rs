@@ -231,8 +231,6 @@ impl Fleet {
 impl Scenario for Script {
     type Notes = Pod;
     type App = App;
-    /// The scripts judge the speed of this release.
-    const HAS_OLDER_PEERS: bool = false;
 
     fn new_app(fleet: &mut Fleet, at: Endpoint, host: &mut Host, _: &Identity) -> Result<App, String> {
         let Place { notes, address, state_disk, rng, .. } = &mut fleet.places[at.place];

@@ -13,8 +13,3 @@ mod state;
 mod supervisor;
 
 pub use state::{App, Notes, Place, Process, Trial, World};
-
-// Programs for 0.1.0 use these paths.
-pub use crate::cluster::clock::{MILLISECOND, SECOND};
-pub use crate::cluster::{clock, disk, network, node};
-pub use crate::run::options::RunOptions;

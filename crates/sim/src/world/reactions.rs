@@ -20,7 +20,6 @@ use crate::load::workload::machine_id;
 impl Scenario for Trial {
     type Notes = Notes;
     type App = App;
-    const HAS_OLDER_PEERS: bool = true;
 
     fn new_app(world: &mut World, at: Endpoint, host: &mut Host, own: &Identity) -> Result<App, String> {
         if world.is_stranger(at) {

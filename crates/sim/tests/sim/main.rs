@@ -1,6 +1,5 @@
 //! The integration tests of the simulator. They are one program, because linking several programs takes longer.
 
-mod earlier_programs;
 mod evidence;
 mod kit;
 mod linearizability;

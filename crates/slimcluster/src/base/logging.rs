@@ -18,8 +18,8 @@ use tracing::level_filters::LevelFilter;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Level, Span, dispatcher};
 
-/// Like `tracing::event!`, but never waits for the output; see [`logging`](crate::logging). Your crate needs `tracing`
-/// as a dependency.
+/// Like `tracing::event!`, but never waits for the output: a thread of the library calls your subscriber. Your
+/// crate needs `tracing` as a dependency.
 ///
 /// ```
 /// let (customer, cents) = ("ada", 250);
@@ -33,7 +33,7 @@ macro_rules! log {
     (target: $target:expr, $level:ident, $($field:ident $(= $value:expr)?,)* $format:literal $($arguments:tt)*) => {{
         let text = ::std::format!($format $($arguments)*);
         $(let $field = { $(let $field = &$value;)? $field.to_owned().to_owned() };)*
-        $crate::logging::defer(
+        $crate::internal::defer_log(
             ::tracing::Level::$level,
             ::std::boxed::Box::new(move || {
                 ::tracing::event!(target: $target, ::tracing::Level::$level, $($field,)* "{text}")

@@ -13,12 +13,12 @@ use slimcluster_core::{NodeId, WallTime};
 
 use crate::base::time::Time;
 use crate::driver::{Request, Shared, StopPhase};
-use crate::events::Events;
 #[cfg(feature = "http")]
 use crate::http::{Cancellations, Probes, Tokens};
 use crate::log;
 use crate::services::Services;
 use crate::settings::builder::check_http;
+use crate::status::events::Events;
 use crate::status::{HttpServer, Leader, Member, SERVER_TAG, Status, announce_http};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.

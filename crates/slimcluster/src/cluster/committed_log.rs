@@ -23,7 +23,7 @@ use crate::{Cluster, ReplicateError, Result, StateMachine as _};
 /// How long a read waits for the state machines to apply the committed entries.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The answer of [`Cluster::committed_log`].
+/// The answer of [`committed_log`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CommittedLog {
@@ -35,7 +35,7 @@ pub struct CommittedLog {
     pub is_idle: bool,
 }
 
-/// Holds up the end of an orderly stop until it is dropped. [`Cluster::last_read`] makes one.
+/// Holds up the end of an orderly stop until it is dropped. [`last_read`] makes one.
 #[must_use]
 #[non_exhaustive]
 pub struct LastRead {
@@ -44,7 +44,7 @@ pub struct LastRead {
 }
 
 impl LastRead {
-    /// Waits until the stopping node has answered its last command. Returns how long [`Cluster::committed_log`] still
+    /// Waits until the stopping node has answered its last command. Returns how long [`committed_log`] still
     /// works: until eight seconds after the stop began. Returns `None` if the node has ended without such a time.
     pub async fn begun(&self) -> Option<Duration> {
         let mut log = self.log.clone();
@@ -63,25 +63,24 @@ impl fmt::Debug for LastRead {
     }
 }
 
-/// # For extensions: the log
+/// Lets an archive read the end of the log when this node stops, so that it gets every acknowledged write.
+pub fn last_read(cluster: &Cluster) -> LastRead {
+    LastRead { cluster: cluster.unowned(), log: cluster.shared().stop().final_log.subscribe() }
+}
+
+/// Reads the entries after `after` from this node's log: about `bytes_max` bytes, or a single larger entry.
+/// [`StagedRestore::with_log`](crate::internal::StagedRestore::with_log) takes them.
+///
+/// The result has only entries that this node has applied, so it never includes a command that halts a machine.
+/// Returns `None` if the node has freed the next entry. The node never keeps its log for a caller.
+///
+/// # Errors
+/// The node has no cluster, has stopped, or cannot read its log.
+pub async fn committed_log(cluster: &Cluster, after: Index, bytes_max: usize) -> Result<Option<CommittedLog>> {
+    cluster.committed_log_boxed(after, bytes_max).await
+}
+
 impl Cluster {
-    /// Lets an archive read the end of the log when this node stops, so that it gets every acknowledged write.
-    pub fn last_read(&self) -> LastRead {
-        LastRead { cluster: self.unowned(), log: self.shared().stop().final_log.subscribe() }
-    }
-
-    /// Reads the entries after `after` from this node's log: about `bytes_max` bytes, or a single larger entry.
-    /// [`StagedRestore::with_log`](crate::storage::StagedRestore::with_log) takes them.
-    ///
-    /// The result has only entries that this node has applied, so it never includes a command that halts a machine.
-    /// Returns `None` if the node has freed the next entry. The node never keeps its log for a caller.
-    ///
-    /// # Errors
-    /// The node has no cluster, has stopped, or cannot read its log.
-    pub async fn committed_log(&self, after: Index, bytes_max: usize) -> Result<Option<CommittedLog>> {
-        self.committed_log_boxed(after, bytes_max).await
-    }
-
     /// The box keeps this body from being compiled again in each calling crate; see `boxed.rs`.
     fn committed_log_boxed(&self, after: Index, bytes_max: usize) -> SyncBoxFuture<'_, Result<Option<CommittedLog>>> {
         Box::pin(async move {

@@ -23,20 +23,6 @@ impl Cluster {
         self.shared().format().era.base
     }
 
-    /// [`ApplyContext::has_format_6`](crate::ApplyContext::has_format_6) at the last entry that this node applied.
-    pub fn has_format_6(&self) -> bool {
-        self.shared().format().era.is_raised()
-    }
-
-    /// Raises the log to format 6, unless it has that. This ends the way back to release 0.1.2. Only a state
-    /// machine that has run on that release needs it, before a command that the release cannot read.
-    ///
-    /// # Errors
-    /// [`Refused::Unreadable`] names the nodes with an older build.
-    pub async fn use_format_6(&self) -> Result<(), Refused> {
-        self.use_format(FORMAT_RAISED).await
-    }
-
     /// Asks for `version` until the applied log has it. Fails if a node cannot read it, or at the request timeout.
     pub(crate) async fn use_format(&self, version: u32) -> Result<(), Refused> {
         let shared = self.shared();
@@ -56,4 +42,18 @@ impl Cluster {
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
+}
+
+/// [`ApplyContext::has_format_6`](crate::ApplyContext::has_format_6) at the last entry that this node applied.
+pub fn has_format_6(cluster: &Cluster) -> bool {
+    cluster.shared().format().era.is_raised()
+}
+
+/// Raises the log to format 6, unless it has that. This ends the way back to release 0.1.2. Only a state
+/// machine that has run on that release needs it, before a command that the release cannot read.
+///
+/// # Errors
+/// [`Refused::Unreadable`] names the nodes with an older build.
+pub async fn use_format_6(cluster: &Cluster) -> Result<(), Refused> {
+    cluster.use_format(FORMAT_RAISED).await
 }

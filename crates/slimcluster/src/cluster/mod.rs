@@ -12,13 +12,12 @@ mod own_server;
 
 #[cfg(feature = "http")]
 mod command_status;
-mod committed_log;
+pub(crate) mod committed_log;
 mod deferred_shutdown;
 mod export;
-mod for_extensions;
-mod format;
+pub(crate) mod for_extensions;
+pub(crate) mod format;
 
 pub use cluster::{Cluster, StatusWatch};
-pub use committed_log::{CommittedLog, LastRead};
 pub use deferred_shutdown::DeferredShutdown;
 pub use export::Export;

@@ -137,7 +137,7 @@ fn for_garbage<C: Command>(codec: &impl Codec<C>, samples: &[C], check: impl Fn(
         let _shown = ShownOnPanic(bytes);
         check(bytes);
     };
-    let mut random = super::report::random();
+    let mut random = super::random();
     let encoded: Vec<Bytes> = samples.iter().map(|sample| encode(codec, sample)).collect();
     for bytes in &encoded {
         let step = (bytes.len() / DAMAGED_POSITIONS).max(1);

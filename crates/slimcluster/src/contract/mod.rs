@@ -32,12 +32,9 @@ pub mod codec;
 pub mod disk;
 mod disk_trial;
 
-mod report;
-mod suites;
-
 pub use crate::{codec_tests, disk_tests, storage_tests, transport_tests};
-#[allow(deprecated, reason = "programs for 0.1.0 use them")]
-pub use report::{Breach, Finding, Report};
-pub use storage::Fault;
-#[allow(deprecated, reason = "programs for 0.1.0 use them")]
-pub use suites::{CodecContract, Inject, StorageContract, TransportContract, codec, storage, transport};
+
+/// The random numbers of a test. They are the same in each run.
+fn random() -> slimcluster_core::random::Random {
+    slimcluster_core::random::Random::new(1)
+}

@@ -298,7 +298,7 @@ pub fn a_run_that_leaves_a_hole_stops_the_storage(mut trial: Trial) {
 
 /// Random changes find cases that the other tests miss.
 pub fn random_changes_agree_with_a_plain_list(mut trial: Trial) {
-    let mut random = super::report::random();
+    let mut random = super::random();
     for _ in 0..500 {
         // Mostly write a batch. Less often, read a random range, run the background work, or restart.
         match random.below(12) {

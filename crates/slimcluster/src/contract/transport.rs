@@ -49,7 +49,7 @@ pub async fn datagrams_arrive_whole(network: Network) {
 /// Members may send many datagrams in a short time. Datagrams may be lost, but never merged or altered.
 pub async fn a_burst_of_datagrams_is_not_altered(network: Network) {
     let (near, far) = network.bind_two().await;
-    let mut random = super::report::random();
+    let mut random = super::random();
     let sent: Vec<Vec<u8>> = (0..400).map(|salt| pattern(8 + random.below(1200) as usize, salt)).collect();
     let mut count = 0;
     for burst in sent.chunks(20) {
@@ -178,7 +178,7 @@ pub async fn a_stream_carries_bytes_in_order_both_ways(network: Network) {
     let forth = pattern(3 << 20, 1);
     let back = pattern(3 << 20, 2);
     let (_, _, received_forth, received_back) = tokio::join!(
-        write_in_pieces(&mut near_writes, &forth, super::report::random()),
+        write_in_pieces(&mut near_writes, &forth, super::random()),
         write_in_pieces(&mut far_writes, &back, Random::new(2)),
         read_until_end(&mut far_reads),
         read_until_end(&mut near_reads),
@@ -234,7 +234,7 @@ pub async fn a_shutdown_ends_one_direction_after_all_bytes(network: Network) {
     let (mut dialled, mut accepted) = connect(&near, &far).await;
     let sent = pattern(100_000, 4);
     let (_, received) =
-        tokio::join!(write_in_pieces(&mut dialled, &sent, super::report::random()), read_until_end(&mut accepted));
+        tokio::join!(write_in_pieces(&mut dialled, &sent, super::random()), read_until_end(&mut accepted));
     assert!(received == sent, "{} bytes arrived before the end", received.len());
     // The other direction is still open.
     write_and_flush(&mut accepted, b"the last answer").await;

@@ -175,18 +175,6 @@ impl<M: DiskStateMachine> OnDisk<M> {
         self.catch_up(false).await.map(|_| &self.reader)
     }
 
-    /// Like [`OnDisk::latest`], but the leader trusts its clock, as in
-    /// [`Replicated::read_leased`](crate::Replicated::read_leased).
-    ///
-    /// # Errors
-    /// Like [`OnDisk::latest`], or [`ReadError::LeasesOff`].
-    pub async fn latest_leased(&self) -> Result<&M::Reader, ReadError> {
-        if !self.cluster().shared().settings().has_leases() {
-            return Err(ReadError::LeasesOff);
-        }
-        self.catch_up(true).await.map(|_| &self.reader)
-    }
-
     /// Returns the reader without asking other nodes. The state may be stale, but never goes back in time. The call
     /// waits only while this node opens or replaces its state.
     ///
@@ -208,24 +196,6 @@ impl<M: DiskStateMachine> OnDisk<M> {
     pub async fn applied(&self) -> Result<&M::Reader, ReadError> {
         // The last command in the backlog is the newest one that the host has seen for this machine.
         self.wait_until_readable(self.thread.backlog.last(), None).await.map(|_| &self.reader)
-    }
-
-    /// Like [`OnDisk::latest`] and then `work`, but the leader confirms its role afterwards. It needs no round for that
-    /// if `work` has committed a command.
-    ///
-    /// # Errors
-    /// Those of `latest`. A leader that has lost its role fails **after** `work`, which may have missed the
-    /// commands of the last half second.
-    pub async fn latest_during<T>(&self, work: impl Future<Output = T>) -> Result<T, ReadError> {
-        let deadline = self.cluster().shared().deadline();
-        // A leader gets a mark of its term and commit index, and must confirm later that it still led at that moment.
-        let mark = self.attachment.catch_up_unconfirmed(deadline).await?;
-        self.wait_until_readable(self.thread.backlog.last(), Some(deadline)).await?;
-        let result = work.await;
-        if let Some(mark) = mark {
-            self.attachment.confirm(mark).await?;
-        }
-        Ok(result)
     }
 
     /// Like [`Replicated::wait_for`](crate::Replicated::wait_for). The condition is async, so that it can read on
@@ -262,12 +232,6 @@ impl<M: DiskStateMachine> OnDisk<M> {
         self.thread.backlog.report_damage(reason.into());
     }
 
-    /// Tells the node that a caller will wait forever. The node goes on, but has the problem
-    /// [`NeedsRestart`](ProblemKind::NeedsRestart) from now on, and `/livez` answers 503.
-    pub fn report_stuck(&self, reason: impl Into<String>) {
-        self.report_problem(ProblemKind::NeedsRestart, Some(reason.into()));
-    }
-
     /// Sets a problem in the status of this node, or clears it with `None`. A machine has at most one problem of each
     /// kind. The text should name the machine.
     pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
@@ -275,24 +239,6 @@ impl<M: DiskStateMachine> OnDisk<M> {
         reported.retain(|problem| problem.kind != kind);
         reported.extend(text.map(|text| Problem::new(kind, text)));
         reported.sort_by_key(|problem| problem.kind);
-    }
-
-    /// The sorted names of the nodes whose builds lack this machine, or do not list `variant` in
-    /// [`DiskStateMachine::variants`]. A node counts from its first state machine on, until it is removed. This node is
-    /// in the list until the log has its build.
-    ///
-    /// The call asks no other node. Its answer is current once [`OnDisk::latest`] has returned.
-    pub fn nodes_without(&self, variant: &str) -> Vec<String> {
-        let shared = self.cluster().shared();
-        let own = self.cluster().node_id();
-        // Until this process has registered the machine in the log, the log may describe the node's previous build.
-        let is_announced = shared.machines().contains_key(self.name());
-        let mut nodes = shared.nodes_without(self.name(), variant);
-        nodes.retain(|node| is_announced || *node != own);
-        let mut names = shared.names_of(&nodes);
-        names.extend((!is_announced).then(|| self.cluster().node_name().to_owned()));
-        names.sort_unstable();
-        names
     }
 
     /// The fence that this handle would send now, or `None` if it has no hold. A command has one fence, so only writes
@@ -354,4 +300,61 @@ impl<M: DiskStateMachine> fmt::Debug for OnDisk<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OnDisk").field("name", &self.name()).field("cluster", self.cluster()).finish()
     }
+}
+
+/// Like [`OnDisk::latest`], but the leader trusts its clock, as in
+/// [`Replicated::read_leased`](crate::Replicated::read_leased).
+///
+/// # Errors
+/// Like [`OnDisk::latest`], or [`ReadError::LeasesOff`].
+pub async fn latest_leased<M: DiskStateMachine>(machine: &OnDisk<M>) -> Result<&M::Reader, ReadError> {
+    if !machine.cluster().shared().settings().has_leases() {
+        return Err(ReadError::LeasesOff);
+    }
+    machine.catch_up(true).await.map(|_| &machine.reader)
+}
+
+/// Like [`OnDisk::latest`] and then `work`, but the leader confirms its role afterwards. It needs no round for that
+/// if `work` has committed a command.
+///
+/// # Errors
+/// Those of `latest`. A leader that has lost its role fails **after** `work`, which may have missed the
+/// commands of the last half second.
+pub async fn latest_during<M: DiskStateMachine, T>(
+    machine: &OnDisk<M>,
+    work: impl Future<Output = T>,
+) -> Result<T, ReadError> {
+    let deadline = machine.cluster().shared().deadline();
+    // A leader gets a mark of its term and commit index, and must confirm later that it still led at that moment.
+    let mark = machine.attachment.catch_up_unconfirmed(deadline).await?;
+    machine.wait_until_readable(machine.thread.backlog.last(), Some(deadline)).await?;
+    let result = work.await;
+    if let Some(mark) = mark {
+        machine.attachment.confirm(mark).await?;
+    }
+    Ok(result)
+}
+
+/// Tells the node that a caller will wait forever. The node goes on, but has the problem
+/// [`NeedsRestart`](ProblemKind::NeedsRestart) from now on, and `/livez` answers 503.
+pub fn report_stuck<M: DiskStateMachine>(machine: &OnDisk<M>, reason: impl Into<String>) {
+    machine.report_problem(ProblemKind::NeedsRestart, Some(reason.into()));
+}
+
+/// The sorted names of the nodes whose builds lack this machine, or do not list `variant` in
+/// [`DiskStateMachine::variants`]. A node counts from its first state machine on, until it is removed. This node is
+/// in the list until the log has its build.
+///
+/// The call asks no other node. Its answer is current once [`OnDisk::latest`] has returned.
+pub fn nodes_without<M: DiskStateMachine>(machine: &OnDisk<M>, variant: &str) -> Vec<String> {
+    let shared = machine.cluster().shared();
+    let own = machine.cluster().node_id();
+    // Until this process has registered the machine in the log, the log may describe the node's previous build.
+    let is_announced = shared.machines().contains_key(machine.name());
+    let mut nodes = shared.nodes_without(machine.name(), variant);
+    nodes.retain(|node| is_announced || *node != own);
+    let mut names = shared.names_of(&nodes);
+    names.extend((!is_announced).then(|| machine.cluster().node_name().to_owned()));
+    names.sort_unstable();
+    names
 }

@@ -48,7 +48,7 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     ///
     /// The exception is an *engine-free* command: a variant with data whose name begins with U+0001. Its effect must
     /// not depend on the engine. It is applied if all nodes list it in [`variants`](Self::variants), whatever their
-    /// engines are. From the first such command on, release 0.1.2 cannot open the data directories.
+    /// engines are.
     fn engine(&self) -> String {
         String::new()
     }

@@ -10,7 +10,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use slimcluster_core::health::{Cause, Causes};
-use slimcluster_core::node::{Node, io};
+use slimcluster_core::io;
+use slimcluster_core::node::Node;
 use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
@@ -20,8 +21,8 @@ use super::inbox::Request;
 use super::net::{Encryption, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
-use crate::events::{Event, EventKind};
 use crate::log;
+use crate::status::events::{Event, EventKind};
 use crate::status::{
     Condition, HttpServer, Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of,
 };

@@ -47,7 +47,7 @@ pub(crate) struct Stop {
     has_waited: AtomicBool,
     /// When the shutdown began. Its deadlines count from here.
     began: OnceLock<Instant>,
-    /// Set while the log stays open for a last read, as by a backup. Each receiver is a [`LastRead`](crate::LastRead).
+    /// Set while the log stays open for a last read, as by a backup. Each receiver is a `LastRead`.
     pub final_log: watch::Sender<Option<FinalLog>>,
 }
 

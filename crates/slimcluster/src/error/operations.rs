@@ -416,8 +416,4 @@ pub enum LeaveError {
     /// The node is stopping or has stopped.
     #[error("the node is stopping")]
     ShuttingDown,
-    /// No call returns this error, because a voter can leave.
-    #[deprecated(note = "a voter can leave; `Needed` says when it cannot")]
-    #[error("a voter cannot leave the cluster")]
-    Voter,
 }

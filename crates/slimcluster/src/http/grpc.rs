@@ -3,12 +3,11 @@
 //! gRPC clients ignore the body of an HTTP error. They also turn 502 and 504 into `UNAVAILABLE`, which invites them to
 //! retry a call that may have been applied.
 
-use std::fmt::Write as _;
-
 use axum::body::{Body, to_bytes};
 use axum::response::Response;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use http::{StatusCode, Version};
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
 use super::headers::OUTCOME;
 
@@ -43,13 +42,8 @@ pub(super) fn abort_trailers(reason: &str) -> HeaderMap {
 
 /// The headers of a gRPC status. gRPC requires the message to be percent-encoded.
 fn status(code: u16, sentence: &[u8], outcome: Option<HeaderValue>) -> HeaderMap {
-    let mut message = String::new();
-    for &byte in sentence {
-        match byte {
-            b' '..=b'~' if byte != b'%' => message.push(char::from(byte)),
-            _ => drop(write!(message, "%{byte:02X}")),
-        }
-    }
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    let message = percent_encode(sentence, ESCAPED).to_string();
     let mut headers = HeaderMap::new();
     headers.insert("grpc-status", HeaderValue::from(code));
     if let Ok(message) = HeaderValue::try_from(message) {

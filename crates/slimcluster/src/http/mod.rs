@@ -53,7 +53,7 @@ mod forwarding;
 mod grpc;
 mod headers;
 mod http2;
-pub mod input;
+pub(crate) mod input;
 mod layer;
 mod limit;
 mod routes;

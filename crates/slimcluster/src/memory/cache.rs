@@ -20,7 +20,7 @@ const SHARE_OF_LIMIT: u64 = 8;
 /// Only Linux tells its memory. Elsewhere the size still needs a bound, because the cache allocates its table at once.
 const UNKNOWN_SYSTEM_BYTES: u64 = 1 << 40;
 
-/// A cache whose size follows the free memory of the process. See [`Cluster::add_cache`](crate::Cluster::add_cache).
+/// A cache whose size follows the free memory of the process. See [`add_cache`](crate::internal::add_cache).
 pub trait ElasticCache: Send + Sync {
     /// The memory that the cache holds now.
     fn bytes(&self) -> u64;

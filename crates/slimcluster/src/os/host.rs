@@ -5,8 +5,6 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::fs::{Access, access};
-
 pub(crate) fn name() -> Option<String> {
     let read = |path| fs::read_to_string(path).ok();
     read("/proc/sys/kernel/hostname")
@@ -19,11 +17,6 @@ pub(crate) fn name() -> Option<String> {
 pub(crate) fn open_running_program() -> io::Result<File> {
     // This link still opens the running program after a deployment has replaced its file.
     File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?))
-}
-
-/// Whether this process may create files in the directory.
-pub(crate) fn may_write_in(directory: &Path) -> bool {
-    access(directory, Access::WRITE_OK | Access::EXEC_OK).is_ok()
 }
 
 /// A number that differs for another file that takes the place of this one.

@@ -32,7 +32,7 @@ use crate::{Cluster, Hold};
 /// The event loop always answers a read before its deadline. A caller waits this much longer, in case the loop hangs.
 const MARGIN: Duration = Duration::from_millis(500);
 /// A leader may postpone the confirmation of a read only if a quorum has answered it this recently.
-/// `OnDisk::latest_during` documents this bound.
+/// `latest_during` documents this bound.
 const UNCONFIRMED_AGE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]

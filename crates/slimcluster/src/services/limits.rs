@@ -15,7 +15,7 @@ use crate::{Cluster, Problem, ProblemKind};
 ///
 /// ```no_run
 /// # fn look(cluster: &slimcluster::Cluster, rooms: u64) {
-/// let mut warning = slimcluster::status::LimitWarning::default();
+/// let mut warning = slimcluster::internal::LimitWarning::default();
 /// // Repeat this about once a second.
 /// warning.update(cluster, "rooms", rooms, 10_000);
 /// # }

@@ -53,7 +53,7 @@ impl Cluster {
     /// ```
     ///
     /// A secret survives restarts, a change of the cluster's key, and a restore. Only the data directories and the
-    /// backups contain it. After the first secret, a downgrade to release 0.1.4 is impossible.
+    /// backups contain it.
     ///
     /// The call waits for a majority without a limit. Attach all databases, queues and state machines before it.
     ///

@@ -4,14 +4,13 @@
 //! example, replacing `Raft` would drop `SLIMCLUSTER_JOIN`, and the node could bootstrap (*found*) a second cluster. So
 //! these values are kept aside, and applied again just before the start.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use slimcluster_core::Durability;
 
 use super::consensus::Raft;
 use super::node::{PlugIns, Settings};
-use super::values::has_content;
 use super::{development, variables};
 use crate::error::StartError;
 use crate::log;
@@ -86,16 +85,12 @@ impl Deployment {
         }
         let Some(data) = self.data else { return Ok(()) };
         let problem = match self.is_ephemeral {
-            true => "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; remove one of the two",
+            true => {
+                "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; remove it, or leave SLIMCLUSTER_DATA empty"
+            }
             false => "this program keeps all data in memory, so a stop loses it; turn on SLIMCLUSTER_EPHEMERAL instead",
         };
-        if !self.is_ephemeral || could_hold_data(&data) {
-            return Err(StartError::option(variables::DATA.name, data.display(), problem));
-        }
-        // The operator has asked for memory, and the directory is empty and not writable. A container inherits such a
-        // directory from its image.
-        log!(WARN, node = settings.node_name, "the data directory {data:?} is not used: {problem}");
-        Ok(())
+        Err(StartError::option(variables::DATA.name, data.display(), problem))
     }
 }
 
@@ -122,13 +117,6 @@ fn overridden_variables(given: &Raft, used: &Raft) -> impl Iterator<Item = &'sta
     (given.node_count != used.node_count).then_some(variables::NODES.name).into_iter().chain(others)
 }
 
-/// Whether the directory has files, or this process could write there.
-fn could_hold_data(directory: &Path) -> bool {
-    // A directory that does not exist yet would be created in its nearest existing parent.
-    let nearest = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
-    has_content(directory) || crate::os::host::may_write_in(nearest)
-}
-
 #[cfg(test)]
 mod tests {
     use crate::{Cluster, ClusterBuilder, Memory, Raft, Wal};
@@ -144,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_never_replaces_a_directory_that_could_hold_data() {
+    fn memory_never_replaces_a_directory() {
         let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
         let [new, unusable] = [folder.path(), file.path()].map(|path| path.join("a/b").display().to_string());
         let both = |data| node(&[("DATA", data), ("EPHEMERAL", "true")]);
@@ -153,8 +141,7 @@ mod tests {
             ("a new directory", both(&new), true),
             ("a method", node(&[("DATA", &new)]).storage(Memory), true),
             ("an empty variable", both(""), false),
-            ("a directory that cannot be written", both(&unusable), false),
-            ("the same, and only the program asks for memory", node(&[("DATA", &unusable)]).storage(Memory), true),
+            ("a directory that cannot be written", both(&unusable), true),
             ("the program keeps the data", both(&new).storage(Wal::at(&new)), false),
         ] {
             assert_eq!(builder.finish().is_err(), is_refused, "{case}");

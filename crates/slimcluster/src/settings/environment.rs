@@ -94,7 +94,7 @@ fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>)
         raft = raft.leases(drift);
     }
 
-    // Release 0.1.1 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
+    // Release 0.1.1 kept spaces and single quotes, and its data directories have that name.
     let cluster = variable(CLUSTER.name).filter(|typed| is_plain(typed, NAME_BYTES_MAX));
     let cluster = cluster.unwrap_or_else(|| trimmed.clone());
     let mut builder = ClusterBuilder::new(cluster)

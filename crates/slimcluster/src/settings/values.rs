@@ -187,7 +187,7 @@ pub(super) fn template_leftover(text: &str) -> Option<&'static str> {
 }
 
 /// Whether the path is a file, or a directory that is not empty.
-pub(super) fn has_content(path: &Path) -> bool {
+fn has_content(path: &Path) -> bool {
     path.is_file() || std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
 }
 
@@ -208,15 +208,7 @@ pub fn keys_in(file: &Path) -> Result<Keyring, String> {
 /// The text of a file, which editors of Windows may have saved as UTF-16.
 pub fn text_in(file: &Path) -> Result<String, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    let units = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    // A byte order mark at the start tells UTF-16 from UTF-8.
-    Ok(match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => units(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => units(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(&bytes).into_owned(),
-    })
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }
 
 fn parsed<T: FromStr>(text: &str, remedy: &str) -> Result<T, String> {

@@ -167,6 +167,9 @@ kinds! {
     /// A database has been busy with one write for a long time, and its other writes wait.
     SlowStatement = "slow_statement", stops_writes: true, grace: Some(0), cause: None =>
         "Wait for its end. If it is an ordinary statement, correct it or split it into smaller ones";
+    /// A database has the format of release 0.1.2, and takes no writes until the nodes have converted it.
+    NotConverted = "not_converted", stops_writes: true, grace: Some(0), cause: None =>
+        "Remove the obstacle, if there is one; the conversion then ends by itself";
     /// Committed jobs stay in the outbox of a database.
     OutboxBlocked = "outbox_blocked", stops_writes: false, grace: Some(5), cause: None =>
         "Make room in the queue, or correct the row; the jobs then follow by themselves";

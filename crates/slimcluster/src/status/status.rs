@@ -48,7 +48,7 @@ pub struct Member {
     /// When the member was last known to answer.
     #[serde(serialize_with = "as_date")]
     pub last_seen: SystemTime,
-    /// The kind of its HTTP server. `None` for a release before 0.1.5.
+    /// The kind of its HTTP server. `None` until the node serves HTTP.
     #[serde(skip)]
     pub(crate) server: Option<HttpServer>,
 }
@@ -176,7 +176,7 @@ pub struct Leader {
     /// Whether the leader is this node.
     pub is_self: bool,
     /// When this leader was elected, by the clock of this node. Until the leader has said that, it is when this node
-    /// learned of the leader. A leader of release 0.1.1 never says it.
+    /// learned of the leader.
     pub since: SystemTime,
 }
 

@@ -12,13 +12,13 @@
 mod contract;
 mod memory;
 mod random;
-mod restore;
-mod wal;
+pub(crate) mod restore;
+pub(crate) mod wal;
 
 pub use contract::{OpenOptions, Opened, Storage};
 pub use memory::Memory;
 pub(crate) use random::{random_u64, random_u128};
-pub use restore::StagedRestore;
+pub(crate) use restore::StagedRestore;
 pub use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 pub use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
 pub use slimcluster_core::storage::{
@@ -28,5 +28,3 @@ pub use slimcluster_core::storage::{
 pub use slimcluster_core::types::StoreId;
 pub use slimcluster_core::{Generation, GroupId, HardState, LogId, Nonce, Run, RunHeader, RunKind, WriteSeq};
 pub use wal::Wal;
-#[cfg(feature = "contract")]
-pub use wal::open_log_on;

@@ -61,7 +61,7 @@ impl StagedRestore {
         StagedRestore::with_log(directory, node_name, None, export, [])
     }
 
-    /// Like [`StagedRestore::new`], and adds the [entries](crate::Cluster::committed_log) that follow the export. Each
+    /// Like [`StagedRestore::new`], and adds the [entries](crate::internal::committed_log) that follow the export. Each
     /// item of `log` takes one sync. The node applies them at its next start, and is not ready before.
     ///
     /// With another `cluster_id`, the result is a separate cluster, which never stops the original one.

@@ -66,28 +66,19 @@ pub struct BindOptions {
     /// Whether other hosts may reach the node, because it has a key or the user accepts that it has none. If not, the
     /// transport must refuse an address that other hosts can reach, with [`StartError::Insecure`].
     pub allow_other_hosts: bool,
-    /// Whether the user accepts that other hosts reach a node without a key. This also allows other hosts.
-    #[deprecated(note = "use `allow_other_hosts`, which is also true for a node with a key")]
-    pub allow_insecure: bool,
     /// How long to wait for an address or a name that does not exist yet.
     pub(crate) address_wait_max: Duration,
     /// The node needs other nodes, and has no other way to find them.
     pub(crate) depends_on_multicast: bool,
 }
 
-#[expect(deprecated, reason = "transports for 0.1.0 read and set `allow_insecure`")]
 impl BindOptions {
     pub(crate) fn new(has_key: bool, allow_insecure: bool) -> Self {
         BindOptions {
             allow_other_hosts: has_key || allow_insecure,
-            allow_insecure,
             address_wait_max: ADDRESS_WAIT_MAX,
             depends_on_multicast: false,
         }
-    }
-
-    pub(crate) fn allows_other_hosts(self) -> bool {
-        self.allow_other_hosts || self.allow_insecure
     }
 }
 

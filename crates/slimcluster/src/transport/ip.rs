@@ -137,7 +137,7 @@ impl IpTransport {
                 "this is a multicast group, not an address of this host; bind one of its own, and name the group with .multicast(..)",
             ));
         }
-        if !wanted.ip().is_loopback() && !options.allows_other_hosts() {
+        if !wanted.ip().is_loopback() && !options.allow_other_hosts {
             return Err(StartError::Insecure { address: wanted });
         }
         Ok(wanted)

@@ -14,4 +14,4 @@ pub(crate) mod no_sigpipe;
 pub use contract::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
 pub use ip::{IpTransport, UdpEndpoint};
 pub use memory::{MemoryNetwork, MemoryTransport};
-pub use no_sigpipe::NoSigpipeStream;
+pub(crate) use no_sigpipe::NoSigpipeStream;

@@ -127,7 +127,7 @@ pub fn greeting(cluster_id: &str) -> Vec<u8> {
         nonce: Nonce(1),
         last: LogId::default(),
         format_max: Some(slimcluster_core::format::FORMAT_MAX),
-        protocol: 0,
+        protocol: slimcluster_core::peers::message::PROTOCOL,
         meta: Meta::default(),
         bootstrap: None,
     };

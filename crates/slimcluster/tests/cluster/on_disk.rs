@@ -29,16 +29,16 @@ async fn a_node_lacks_a_variant_until_the_log_says_that_it_has_it() {
     let names: Vec<String> = nodes.nodes().map(|node| node.node_name().to_owned()).collect();
     nodes.cut(0).unwrap();
     let memos = nodes.node(0).replicate_on_disk("memos", Memos::default()).await.unwrap();
-    assert_eq!(memos.nodes_without(ADD), names[..1]);
+    assert_eq!(slimcluster::internal::nodes_without(&memos, ADD), names[..1]);
     nodes.heal();
     memos.latest().await.unwrap();
-    assert_eq!(memos.nodes_without(ADD), names[1..]);
+    assert_eq!(slimcluster::internal::nodes_without(&memos, ADD), names[1..]);
 
     nodes.node(1).replicate_on_disk("memos", Memos::default()).await.unwrap().latest().await.unwrap();
     nodes.node(2).replicate_on_disk("memos", Notes::default()).await.unwrap().latest().await.unwrap();
     memos.latest().await.unwrap();
-    assert_eq!(memos.nodes_without(ADD), names[2..]);
-    assert_eq!(memos.nodes_without("other"), names);
+    assert_eq!(slimcluster::internal::nodes_without(&memos, ADD), names[2..]);
+    assert_eq!(slimcluster::internal::nodes_without(&memos, "other"), names);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,25 +1,20 @@
-//! The caller's side of a database that may still use the statement engine of release 0.1.2: submits a write as SQL,
-//! and handles calls that overlap with the end of the conversion to the page engine.
+//! The caller's side of a database that may still use the statement engine of release 0.1.2. Its writes wait for the
+//! conversion to the page engine, and its queries may overlap with the end of that conversion.
 
 use std::sync::Mutex;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use slimcluster::{Index, Refused, SubmitError};
-use tokio::time::timeout;
+use slimcluster::Index;
 
 use super::statements::Snapshot;
 use crate::boxed::SyncBoxFuture;
 use crate::build::SKIP_VARIABLE;
-use crate::engine::{Engine, unknown_outcome};
-use crate::machine::{Body, Done, EngineStage, Write};
+use crate::engine::{Engine, QUERY_TIME_MAX};
+use crate::machine::{Body, Done, EngineStage, ImportStep, Write};
 use crate::readers::Pool;
-use crate::writer::CallOptions;
+use crate::sql::results::Limit;
 use crate::{Result, lock};
-
-/// The conversion copies the database in passes, and pauses writes for the last one. The pause ends by itself after
-/// this time, because the converting node may crash.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Everything that the old engine shares with the other threads of its process.
 #[derive(Default)]
@@ -30,57 +25,47 @@ pub(crate) struct Shared {
     pub(super) wants_snapshot: Mutex<Option<Sender<Result<Snapshot, &'static str>>>>,
     /// The entry that the engine applies or has failed at, and since when.
     running_entry: Mutex<Option<(Index, Instant)>>,
-    paused_at: Mutex<Option<Instant>>,
+    /// The progress of the conversion, or its obstacle, as far as this node knows.
+    pub(super) progress: Mutex<String>,
 }
 
 impl Shared {
     pub(super) fn set_running_entry(&self, index: Option<Index>) {
         *lock(&self.running_entry) = index.map(|index| (index, Instant::now()));
     }
-
-    pub(super) fn pause(&self) {
-        *lock(&self.paused_at) = Some(Instant::now());
-    }
-
-    fn pause_left(&self) -> Option<Duration> {
-        lock(&self.paused_at).and_then(|at| PAUSE_MAX.checked_sub(at.elapsed()))
-    }
 }
 
-/// Submits a write to the statement engine. Returns `None` if the database uses the page engine; nothing was written
-/// then.
-pub(crate) fn write<'a>(
-    engine: &'a Engine,
-    body: &'a Body,
-    options: &'a CallOptions,
-) -> SyncBoxFuture<'a, Result<Option<Done>>> {
+/// Why the database takes no writes, if it waits for its conversion.
+pub(crate) fn unfinished_conversion(engine: &Engine) -> Option<String> {
+    matches!(engine.local.stage(), EngineStage::Statements | EngineStage::Converting).then(|| {
+        let (name, progress) = (engine.machine.name(), lock(&engine.local.legacy.progress));
+        let progress = if progress.is_empty() { "the nodes work on that" } else { &progress };
+        format!("{name:?} takes writes once it is converted from the format of release 0.1.2: {progress}")
+    })
+}
+
+/// Drops the tables of an unfinished import of the statement engine. It blocks the conversion until the program imports
+/// again, so that nobody takes a part of the rows for all.
+pub(crate) fn discard_unfinished_import(engine: &Engine, within: Duration) -> SyncBoxFuture<'_, Result<()>> {
     Box::pin(async move {
-        while let Some(left) = engine.local.legacy.pause_left()
-            && engine.local.stage() == EngineStage::Converting
+        engine.opened().await;
+        if engine.local.stage() == EngineStage::Pages {
+            return Ok(());
+        }
+        // Without a leader, the import waits for one below, so that is no error here.
+        let _ = engine.machine.latest().await;
+        let unfinished = "SELECT 1 FROM _slimcluster_state WHERE import NOT NULL";
+        if unfinished_conversion(engine).is_none()
+            || engine.read(QUERY_TIME_MAX, |view| view.query(unfinished, &[], Limit::Whole)).await?.rows.is_empty()
         {
-            let _ = timeout(left, engine.local.reaches(EngineStage::Pages)).await;
+            return Ok(());
         }
-        if engine.uses_page_engine(options.within).await? {
-            return Ok(None);
+        let submit = |body| engine.machine.submit_within(within, Write::Sql(body));
+        // An import without rows takes its place. That fails if the earlier one has ended meanwhile with rows.
+        if let Done::ImportBegun(import) = submit(Body::BeginImport).await?? {
+            submit(Body::Import { import, step: ImportStep::End }).await??;
         }
-        let fenced = options.hold.as_ref().map(|hold| engine.machine.fenced(hold));
-        match fenced.as_ref().unwrap_or(&engine.machine).submit_within(options.within, Write::Sql(body.clone())).await {
-            // The page engine was chosen before this entry, so the write has changed nothing.
-            Ok(Ok(Done::OtherEngine)) => Ok(None),
-            // The conversion has finished meanwhile, and some node no longer accepts SQL commands.
-            Err(SubmitError::NotCommitted(Refused::Unreadable { .. }))
-                if engine.local.stage() == EngineStage::Pages =>
-            {
-                Ok(None)
-            }
-            // This node got the entry within a copy of another node's database, so it has no reply. If the conversion
-            // finished before that entry, the write has changed nothing. So the outcome is unknown.
-            Err(SubmitError::Reply(_)) if engine.local.stage() == EngineStage::Pages => {
-                Err(unknown_outcome(&engine.machine).into())
-            }
-            // The two errors are that of the submission, and that of the SQL.
-            reply => Ok(Some(reply??)),
-        }
+        Ok(())
     })
 }
 

@@ -1,7 +1,8 @@
 //! Support for databases of release 0.1.2, which replicated SQL statements instead of database pages.
 //!
-//! This folder has that *statement engine*, and the online *conversion* to the current *page engine*. A write to a
-//! converted or new database does not pass through here.
+//! This folder has that *statement engine*, and the online *conversion* to the current *page engine*. The statement
+//! engine replays stored commands, applies those that nodes of release 0.1.8 still send, and serves queries. The writes
+//! of this node wait for the conversion.
 //!
 //! The log decides the stage of a database, so it is the same on all nodes. This folder serves the stages before
 //! `Pages`:
@@ -30,7 +31,7 @@ mod image;
 mod old_engine;
 mod statements;
 
-pub(crate) use calls::{Shared, has_changed_to_pages, slow_entry, write};
-pub(crate) use conversion::Conversion;
+pub(crate) use calls::{Shared, discard_unfinished_import, has_changed_to_pages, slow_entry, unfinished_conversion};
+pub(crate) use conversion::start_conversion;
 pub(crate) use old_engine::OldEngine;
-pub(crate) use statements::{IMPORT_RUNS, begin_query, bookmark, connect};
+pub(crate) use statements::{begin_query, bookmark, connect};

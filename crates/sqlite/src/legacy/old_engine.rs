@@ -215,10 +215,8 @@ impl OldEngine {
     /// Applies only one command, because the next may be for the old engine. `last` is the last entry of that engine.
     fn convert(&mut self, last: Index, store: &mut PageStore, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
         store.store.apply(|draft| {
-            let mut is_pause = false;
             // The closure decides whether a commit with this note is accepted.
             PageStore::apply_next(&self.local.build, draft, batch, |note| {
-                is_pause = matches!(note, Note::Pause);
                 match *note {
                     Note::Converted { after } if last.0 < after => {
                         Err(DiskError::Damaged(format!("{MAIN_FILE} lacks entry {after}")))
@@ -228,10 +226,6 @@ impl OldEngine {
                     _ => Ok(true),
                 }
             })?;
-            // Near its end, the conversion asks each node to hold its writes back for a moment.
-            if is_pause && draft.has_accepted() {
-                self.local.legacy.pause();
-            }
             Ok(batch.bookmark())
         })?;
         store.bookmark = batch.bookmark();

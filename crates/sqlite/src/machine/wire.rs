@@ -34,7 +34,7 @@ pub(crate) enum Note {
     Events(Vec<Events>),
     /// The commit has pages that the conversion copies from the old database. It is refused after the conversion.
     Copy,
-    /// Like `Copy`, near the end of the conversion. The nodes should hold their writes back for a moment.
+    /// Like `Copy`, near the end of the conversion. Nodes of release 0.1.8 hold their writes back for a moment.
     Pause,
     /// The pages equal the old database after this entry. The commit is refused if a write has followed.
     Converted { after: u64 },
@@ -165,16 +165,6 @@ impl<'de> de::Visitor<'de> for WriteVisitor {
             Some(CONVERT) => map.next_value().map(|()| Write::Convert),
             Some(_) => map.next_value().map(Write::Sql),
             None => Err(de::Error::custom("the command is empty")),
-        }
-    }
-}
-
-impl fmt::Display for ImportStep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ImportStep::Create { name, .. } => write!(f, "the definition of {name:?}"),
-            ImportStep::Rows { table, .. } => write!(f, "the rows of {table:?}"),
-            ImportStep::End => f.write_str("the end of the import"),
         }
     }
 }

@@ -37,15 +37,6 @@ pub(super) fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>
     Ok(())
 }
 
-/// Those of `migrations` that a file to import has had. This only reads the file.
-pub(crate) fn migrations_of_file(file: Connection, migrations: &BTreeMap<u64, String>) -> Result<BTreeSet<u64>, Fault> {
-    let file = add_functions_and_limits(file).and_then(GuardedConnection::new)?;
-    let recorded = file.internal(schema::applied_migrations)?;
-    let mut applied = applied_by_others(&file, migrations, !recorded.is_empty(), Origin::Import)?;
-    applied.extend(recorded.keys());
-    Ok(applied)
-}
-
 fn applied_by_others(
     file: &GuardedConnection,
     migrations: &BTreeMap<u64, String>,

@@ -43,7 +43,6 @@ mod session;
 mod transaction;
 
 pub(crate) use call::{CallOptions, Task};
-pub(crate) use history::migrations_of_file;
 pub(crate) use import::Import;
 pub(crate) use queue::WriteQueue;
 pub(crate) use schema::applied_migrations;

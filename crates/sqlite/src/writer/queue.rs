@@ -164,7 +164,10 @@ impl WriteQueue {
             if state.threads >= THREADS_MAX {
                 let name = self.machine.name();
                 // No further thread may start. This reports `NeedsRestart`, which fails the liveness probe.
-                self.machine.report_stuck(format!("{THREADS_MAX} writes to {name:?} hang in their code"));
+                slimcluster::internal::report_stuck(
+                    &self.machine,
+                    format!("{THREADS_MAX} writes to {name:?} hang in their code"),
+                );
             }
         }
         self.end_late_waits(&mut state, now);
@@ -208,7 +211,7 @@ impl WriteQueue {
             _ => {}
         }
         // The nodes whose builds cannot apply a commit of database pages.
-        let nodes = self.machine.nodes_without(PAGES);
+        let nodes = slimcluster::internal::nodes_without(&self.machine, PAGES);
         match failure {
             _ if status.leader.is_none() => {
                 Refused::NoLeader { reason: status.waiting().unwrap_or("no leader is known").to_owned() }

@@ -136,9 +136,8 @@ impl Session {
                 schema::migrate(&connection, *number, sql)?;
             }
             Task::Import(import) => import.run(self, connection)?,
-            // A step of an import for the engine of release 0.1.2, which the conversion has overtaken.
             Task::Write(_) => {
-                return Err(Error::Unavailable("it was just converted: import again".to_owned()));
+                return Err(SqlError::invalid("only the engine of release 0.1.2 imports by commands").into());
             }
         }
         Ok(Done::Nothing)

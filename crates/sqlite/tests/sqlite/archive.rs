@@ -81,7 +81,6 @@ async fn the_file_and_the_log_of_each_archive_give_its_rows() {
         let expected = std::fs::read_to_string(folder.path().join("expected.json")).unwrap();
         assert_eq!(state(start(folder.path()).await).await, expected, "{archive:?}, with its file: {has_file}");
         let db = start(folder.path()).await;
-        db.convert().await.unwrap();
         db.execute("VACUUM", ()).await.unwrap();
         assert_eq!(state(db).await, expected, "{archive:?}, converted");
     }

@@ -10,12 +10,14 @@ use std::path::{Path, PathBuf, is_separator};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 use super::lock;
 
 /// Other files in the folder of a shared database belong to the program.
 const EXTENSION: &str = ".slimcluster-db";
 /// The folder in the addresses of this crate's own connections, and of a node that has no usable folder. No such
-/// directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
+/// directory exists.
 pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
 /// The folders that appear in addresses, in their [`plain`] spelling. A file with the same name in any other folder is
@@ -78,12 +80,9 @@ pub(crate) fn file_name(id: &str) -> String {
 
 /// The address without its scheme. SQLite and sqlx both decode the percent signs.
 pub(crate) fn encoded(folder: &Path, id: &str, access: Access) -> String {
-    let encode = |byte: u8| match byte {
-        b'/' | b'-' | b'_' | b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    let path: String = folder.join(file_name(id)).to_string_lossy().bytes().map(encode).collect();
-    format!("{path}?vfs={}", access.vfs().to_string_lossy())
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
+    let path = folder.join(file_name(id));
+    format!("{}?vfs={}", utf8_percent_encode(&path.to_string_lossy(), ESCAPED), access.vfs().to_string_lossy())
 }
 
 /// If this is a shared database or one of its journals, returns the path of the database and the suffix of the journal.
@@ -118,14 +117,9 @@ fn plain(path: &Path) -> PathBuf {
 /// must still lead to the same place for the program, so the number of the connection is written as `./` and `/`.
 pub(crate) fn unique(path: &str) -> Option<String> {
     static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
-    let path = match split(path) {
-        // An empty suffix means the database itself, and none of its journals.
-        Some((main, "")) => main.to_owned(),
-        // An address of release 0.1.4 lacks the extension, so it is added.
-        None if path.starts_with(NO_FOLDER) => file_name(path),
-        _ => return None,
-    };
-    let plain = plain(Path::new(&path));
+    // An empty suffix means the database itself, and none of its journals.
+    let (path, "") = split(path)? else { return None };
+    let plain = plain(Path::new(path));
     let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
     let spelling = format!("{number:b}").replace('0', "/").replace('1', "./");
     Some(format!("{}/{spelling}{}", plain.parent()?.display(), plain.file_name()?.display()))

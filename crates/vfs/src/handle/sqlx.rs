@@ -99,13 +99,13 @@ impl PoolHooks {
 
     /// Without our `before_acquire`, an outdated connection would stay in the pool, and refuse each transaction.
     pub fn must_check_at_release(&self, age: Duration) -> bool {
-        !self.has_acquired.load(Ordering::Relaxed) && crate::schema_may_have_changed(age)
+        !self.has_acquired.load(Ordering::Relaxed) && crate::session::schema_may_have_changed(age)
     }
 
     /// Whether a connection of this age needs the pragma. Without our `after_connect`, each acquisition does, because
     /// the first run switches the check on for its connection.
     pub fn must_check(&self, age: Duration) -> bool {
-        !self.has_connected.load(Ordering::Relaxed) || crate::schema_may_have_changed(age)
+        !self.has_connected.load(Ordering::Relaxed) || crate::session::schema_may_have_changed(age)
     }
 
     /// Sends the statement with the number of the present request, unless no callback would take that away again.

@@ -93,8 +93,8 @@ async fn attach_new_databases(cluster: Cluster) {
         let attach_lock = AUTO_ATTACHING.lock().await;
         // A `Database` appears in both lists, and must be skipped. In this order of reading, a new one cannot be in the
         // first list alone.
-        let names = cluster.machines_with(VARIANT);
-        let mut known = BTreeSet::from_iter(cluster.machines_with(VARIANT_OF_DATABASE));
+        let names = slimcluster::internal::machines_with(&cluster, VARIANT);
+        let mut known = BTreeSet::from_iter(slimcluster::internal::machines_with(&cluster, VARIANT_OF_DATABASE));
         known.extend(registry::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
         for name in names.into_iter().filter(|name| !known.contains(name)) {
             // Each change of the status brings another attempt, but only the first failure of a name is logged.

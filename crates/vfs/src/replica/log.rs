@@ -53,7 +53,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
 
     fn nodes_without_database(&self) -> Vec<String> {
         // Each node announces the kinds of commands that it can read. `VARIANT` names those of a database.
-        self.nodes_without(VARIANT)
+        slimcluster::internal::nodes_without(self, VARIANT)
     }
 
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError> {
@@ -62,7 +62,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
             let _catching_up = super::seams::CatchingUp::begin();
             let reader = match reads {
                 Reads::Linearizable | Reads::PerRequest => self.latest().await,
-                Reads::Leased => self.latest_leased().await,
+                Reads::Leased => slimcluster::internal::latest_leased(self).await,
                 Reads::Local => match self.local().await {
                     // A new node may have all commits before it counts as ready.
                     Err(ReadError::Behind) => self.latest().await,
@@ -83,7 +83,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
 
     #[cfg(feature = "http")]
     fn latest_during<'a>(&'a self, work: Work<'a>) -> Outcome<'a, ReadError> {
-        Box::pin(self.latest_during(work))
+        Box::pin(slimcluster::internal::latest_during(self, work))
     }
 
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError> {

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
+use slimcluster::ShownProblem;
 use slimcluster::disk::{DiskStateMachine, OnDisk};
-use slimcluster::status::ShownProblem;
 use slimcluster::{Cluster, Problem, ProblemKind, ReadError, Refused, Stage, log};
 use slimcluster_pages::{Command, CommitId, Connection, Host as _, Instant, PageError, Pages, ScratchFolder, WriterId};
 use tokio::sync::watch;

@@ -7,7 +7,7 @@
 use std::sync::Mutex;
 use std::thread;
 
-use slimcluster::status::SqlWrites;
+use slimcluster::internal::SqlWrites;
 use slimcluster::{Cluster, Status};
 use tokio::sync::watch;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster::ProblemKind;
+use slimcluster::internal::SqlWrites;
 use slimcluster::metrics::ShownTable;
-use slimcluster::status::SqlWrites;
 use tokio::time::sleep;
 
 use super::sender::Sender;

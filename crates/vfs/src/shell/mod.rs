@@ -11,8 +11,7 @@
 //! | `check-vacuum` | nothing | an error if `VACUUM` may not fit |
 //!
 //! The statements may follow a line `{"shell": ..}`, with the fields of `steps::RequestOptions`. The last line of an
-//! answer has those of `tally::Tally`, and perhaps `"error"` and `"unknown"`. A node of release 0.1.3 names no
-//! `"version"` there, and knows no options.
+//! answer has those of `tally::Tally`, and perhaps `"error"` and `"unknown"`.
 //!
 //! A request runs only once its body is complete, and leaves no transaction open. So the write lock is never held while
 //! a person types or an upload arrives.

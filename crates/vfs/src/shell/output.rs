@@ -22,8 +22,6 @@ pub(super) struct Output<'a> {
     unsent: Vec<u8>,
     /// How much longer a slow client may hold the request up.
     wait: Duration,
-    /// The shell can take a text that is not valid UTF-8 as bytes. Older shells get replacement characters.
-    sends_invalid_text_as_hex: bool,
     /// The client has left, or has used up `wait`. Further rows are dropped.
     pub has_lost_client: bool,
 }
@@ -52,13 +50,8 @@ pub(super) fn channel(replica: &Replica) -> (Sender<Vec<u8>>, Receiver<Vec<u8>>)
 }
 
 impl<'a> Output<'a> {
-    pub fn new(
-        replica: &'a Replica,
-        pieces: Option<&'a Sender<Vec<u8>>>,
-        wait: Duration,
-        sends_invalid_text_as_hex: bool,
-    ) -> Self {
-        Output { replica, pieces, unsent: Vec::new(), wait, sends_invalid_text_as_hex, has_lost_client: false }
+    pub fn new(replica: &'a Replica, pieces: Option<&'a Sender<Vec<u8>>>, wait: Duration) -> Self {
+        Output { replica, pieces, unsent: Vec::new(), wait, has_lost_client: false }
     }
 
     /// Runs a statement, and sends its rows. It runs to its end even without a client, because a write that is left
@@ -90,10 +83,10 @@ impl<'a> Output<'a> {
                 Cell::Integer(number) => write!(self, "{number}")?,
                 // A real number travels as text, because parsers of JSON may round it.
                 Cell::Real(number) => write!(self, r#"{{"real":"{number:?}"}}"#)?,
-                Cell::Text(text) if self.sends_invalid_text_as_hex && str::from_utf8(text).is_err() => {
-                    self.write_hex("text", text)?
-                }
-                Cell::Text(text) => serde_json::to_writer(&mut *self, &format_args!("{}", Lossy(text)))?,
+                Cell::Text(bytes) => match str::from_utf8(bytes) {
+                    Ok(text) => serde_json::to_writer(&mut *self, text)?,
+                    Err(_) => self.write_hex("text", bytes)?,
+                },
                 Cell::Blob(bytes) => self.write_hex("hex", bytes)?,
             }
         }
@@ -105,8 +98,7 @@ impl<'a> Output<'a> {
 
     fn write_hex(&mut self, field: &str, bytes: &[u8]) -> io::Result<()> {
         write!(self, r#"{{"{field}":""#)?;
-        let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
-        bytes.iter().try_for_each(|byte| self.write_all(&[digit(byte >> 4), digit(byte & 15)]))?;
+        bytes.chunks(PIECE_BYTES).try_for_each(|piece| self.write_all(hex::encode(piece).as_bytes()))?;
         self.write_all(br#""}"#)
     }
 
@@ -136,15 +128,5 @@ impl Write for Output<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.send(self.unsent.len())
-    }
-}
-
-/// Like `String::from_utf8_lossy`, without a copy.
-struct Lossy<'a>(&'a [u8]);
-
-impl std::fmt::Display for Lossy<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut chunks = self.0.utf8_chunks();
-        chunks.try_for_each(|it| write!(f, "{}{}", it.valid(), if it.invalid().is_empty() { "" } else { "\u{fffd}" }))
     }
 }

@@ -74,11 +74,6 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
         "import" => Some(Mode::Import),
         // These two upload a SQLite file instead of statements.
         "fill" | "table" => None,
-        // `slimcluster convert` moves a `Database` of release 0.1.2 to the present engine. Its wrapper does that.
-        "convert" => {
-            let other = || refused(409, format!("{:?} is no database of slimcluster-sqlite", replica.name()));
-            return replica.wrapper().ok_or_else(other)?.convert().await;
-        }
         "check-import" | "check-vacuum" => return check(replica, action).await,
         other => {
             return Err(refused(400, format!("{other:?} is unknown: give read, write, import, fill or table")).into());
@@ -160,8 +155,9 @@ fn run(
         Upload::Script(mode, body) => {
             // The first line may have the options. With `resume` and `keep`, an interactive shell uses one connection
             // for all its requests.
-            let options = Steps::new(body, budget.step_bytes_max()).read()?.and_then(|first| first.shell);
-            let RequestOptions { resume, keep, .. } = options.clone().unwrap_or_default();
+            let options =
+                Steps::new(body, budget.step_bytes_max()).read()?.and_then(|first| first.shell).unwrap_or_default();
+            let RequestOptions { resume, keep, .. } = options;
             let handle = match resume.map(|number| shells.resume(number, *mode)) {
                 Some(Some(kept)) => kept,
                 Some(None) => return Ok(false),
@@ -191,7 +187,7 @@ fn last_line(outcome: Result<bool, ShellError>, tally: &Tally) -> Value {
     let mut line = json!(tally);
     line["version"] = VERSION.into();
     match outcome {
-        Ok(true) => line["changes"] = tally.changes().into(),
+        Ok(true) => {}
         // This node no longer has the connection that the shell wanted to resume.
         Ok(false) => line["lost"] = true.into(),
         Err(ShellError { reason, is_unknown }) => [line["error"], line["unknown"]] = [reason.into(), is_unknown.into()],

@@ -45,8 +45,7 @@ pub(super) enum Mode {
 pub(super) struct Request<'a> {
     pub replica: &'a Replica,
     pub mode: Mode,
-    /// `None` for a shell of release 0.1.3, which sends none.
-    pub options: Option<RequestOptions>,
+    pub options: RequestOptions,
     /// The steps, in a buffer that spills to a temporary file.
     pub body: &'a Journal,
     /// Queries of this crate that run at the start of a transaction, so that no other write comes between them and its
@@ -62,7 +61,7 @@ impl Request<'_> {
     pub fn run(&self, handle: &Handle, tally: &mut Tally) -> Result<(), ShellError> {
         // With `whole`, all statements are one transaction. With `hold_writers`, other writers wait as long as it
         // takes.
-        let RequestOptions { whole, hold_writers, no_triggers, .. } = self.options.clone().unwrap_or_default();
+        let RequestOptions { whole, hold_writers, no_triggers, .. } = self.options;
         let step_began = Cell::new(None);
         // One statement has run for longer than `hold_max`, and another writer waits.
         let is_stuck = Cell::new(false);
@@ -83,9 +82,7 @@ impl Request<'_> {
         }
         let client_wait = if is_large { self.replica.options().hold_max } else { TIME_MAX };
         let rows = if self.mode == Mode::Import { None } else { Some(self.answer) };
-        // Only a shell that sends options understands invalid UTF-8 as hexadecimal, which the last argument allows.
-        let mut runner =
-            Runner::new(&connection, Output::new(self.replica, rows, client_wait, self.options.is_some()), tally);
+        let mut runner = Runner::new(&connection, Output::new(self.replica, rows, client_wait), tally);
         if whole {
             let result = self.run_as_one(&mut runner, is_large.then_some(&step_began));
             result
@@ -132,7 +129,7 @@ impl Request<'_> {
         })?;
         step_began.inspect(|began| began.set(None));
         // A dry run changes nothing.
-        if self.options.as_ref().is_some_and(|options| options.trial) {
+        if self.options.trial {
             runner.wants_vacuum = false;
             return runner.run(Some("ROLLBACK"), &[]);
         }
@@ -173,8 +170,8 @@ impl Request<'_> {
 
     /// Compiles all statements before the first one commits, so that a typing error changes nothing.
     fn check(&self, connection: &OperatorConnection<'_>) -> Result<(), ShellError> {
-        // Reads change nothing. Imports, and the requests of release 0.1.3 (no options), run unchecked.
-        if self.mode != Mode::Write || self.options.is_none() {
+        // Reads change nothing, and an import is one transaction.
+        if self.mode != Mode::Write {
             return Ok(());
         }
         let mut knows_schema = true;

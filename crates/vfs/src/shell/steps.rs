@@ -107,8 +107,7 @@ impl TryFrom<String> for Hex {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
-        bytes.collect::<Option<_>>().map(Hex).ok_or("a blob needs pairs of hexadecimal digits")
+        hex::decode(text).map(Hex).map_err(|_| "a blob needs pairs of hexadecimal digits")
     }
 }
 

@@ -8,6 +8,7 @@ use std::ffi::CString;
 use std::path::Path;
 use std::sync::Arc;
 
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use serde_json::json;
 use slimcluster_script::{is_among, quoted, words};
@@ -27,7 +28,8 @@ const INTO_HINT: &str = "--into NEW_TABLE copies the rows into a new table, from
 #[derive(Deserialize)]
 pub(super) struct Wanted {
     /// The options of the request.
-    pub shell: Option<RequestOptions>,
+    #[serde(default)]
+    pub shell: RequestOptions,
     table: Names,
     /// The new table of `--into`.
     into: Option<String>,
@@ -77,7 +79,7 @@ pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(
     checked.map_err(|error| ShellError::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
 
     let source = SourceConnection(connections::open(replica, Mode::Write)?);
-    let escaped: String = path.as_os_str().as_encoded_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
+    let escaped = percent_encode(path.as_os_str().as_encoded_bytes(), NON_ALPHANUMERIC);
     // This VFS reads an ordinary file, and `immutable` spares it locks and a WAL index.
     let vfs = crate::os::SYSTEM_VFS.to_string_lossy();
     source.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs={vfs}' AS file"))?;

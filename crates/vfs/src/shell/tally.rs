@@ -48,11 +48,6 @@ impl Tally {
         }
     }
 
-    /// The directly changed rows, including undone ones. This is the only number that a shell of release 0.1.3 knows.
-    pub fn changes(&self) -> u64 {
-        self.kept.direct + self.undone.direct
-    }
-
     /// Rolls the count of the open transaction back to an earlier value.
     fn undo(&mut self, to: Rows) {
         self.undone.add(Rows { direct: self.open.direct - to.direct, indirect: self.open.indirect - to.indirect });

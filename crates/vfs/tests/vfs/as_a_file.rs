@@ -56,9 +56,6 @@ async fn the_folder_takes_files_but_no_local_database_takes_the_place_of_the_sha
     run(&db, &format!("VACUUM INTO '{backup}'; ATTACH '{backup}' AS b; DELETE FROM b.t; DETACH b"));
     assert!(Connection::open(&path).is_err());
     assert!(Connection::open(copies[0].uri().split_once('?').unwrap().0).is_err());
-
-    let id = Path::new(&path).file_stem().unwrap().display();
-    assert_eq!(count(&Connection::open(format!("file:/slimcluster-vfs/{id}?vfs=slimcluster")).unwrap()), 1);
 }
 
 #[tokio::test]

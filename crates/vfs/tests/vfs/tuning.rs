@@ -1,6 +1,6 @@
 //! The settings and functions that save work.
 
-use slimcluster_vfs::schema_may_have_changed;
+use slimcluster_vfs::direct::schema_may_have_changed;
 
 use super::*;
 

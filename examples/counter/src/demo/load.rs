@@ -74,7 +74,7 @@ impl Load {
 }
 
 fn count(addr: SocketAddr, tally: &Mutex<Tally>, stop: &AtomicBool) {
-    let mut client = Client::new(addr, TIMEOUT);
+    let client = Client::new(addr, TIMEOUT);
     while !stop.load(Ordering::Relaxed) {
         let sent = Instant::now();
         let answer = client.call("POST", "/counter/increment");

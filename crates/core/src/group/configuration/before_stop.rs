@@ -15,7 +15,7 @@ use crate::group::readiness::has_lost_the_majority;
 use crate::group::state::State;
 use crate::io::MemberState;
 use crate::mutants::mutant;
-use crate::peers::message::{Change, ChangeRefusal, PROTOCOL_OF_LEARNERS};
+use crate::peers::message::{Change, ChangeRefusal};
 use crate::raft::Configuration;
 
 /// The change that this node asks for before it stops. `Replace` always asks for another voter in its place.
@@ -35,15 +35,7 @@ pub(crate) fn change_before_stop(cx: &Context, state: &State) -> Option<Change> 
     if !may_vote || !has_learner || configuration.voters_wanted() == 0 || mutant!(NeededVoteKept) {
         return None;
     }
-    // The leader knows `DoWithout` from this protocol version on. There is no version if the leader is this node, is
-    // unknown, or has no link.
-    let protocol = state.leader.and_then(|leader| cx.links().protocol_of(leader.id));
-    if protocol.is_none_or(|protocol| protocol >= PROTOCOL_OF_LEARNERS) {
-        return Some(Change::DoWithout(own));
-    }
-    // A leader of an older release moves each vote that it is asked to, so this node must judge by its own links.
-    let is_needed = !configuration.is_quorum(|voter| voter != own && cx.is_in_contact(voter));
-    if is_voter && is_needed { Some(Change::Replace(own)) } else { None }
+    Some(Change::DoWithout(own))
 }
 
 /// If this node leaves no majority behind, names the nodes that the next start needs. The votes may have moved during

@@ -20,7 +20,7 @@ use crate::group::readiness::missing_voters;
 use crate::group::reads::Reads;
 use crate::group::state::{ASK_AGAIN_AFTER, State};
 use crate::io::{Lane, Output, RequestId, Unchanged};
-use crate::peers::message::{Change, ChangeRefusal, PROTOCOL_OF_CHOICE, PeerMessage};
+use crate::peers::message::{Change, ChangeRefusal, PeerMessage};
 use crate::raft::{Configuration, Raft};
 use crate::situations::{Situation, sometimes_if};
 use crate::time::earliest;
@@ -99,7 +99,7 @@ enum Purpose {
 }
 
 impl PendingChange {
-    fn is_fulfilled(&self, cx: &Context, state: &State) -> bool {
+    fn is_fulfilled(&self, state: &State) -> bool {
         let is_up_to_date = match (self.purpose, self.read) {
             // The answer itself proves who leads, so a node that lags need not catch up.
             (Purpose::Answer(_), ReadIndex::Known(_)) if matches!(self.change, Change::Lead(_)) => true,
@@ -110,7 +110,7 @@ impl PendingChange {
             // These requests begin on a node that is in the configuration, and concern only that node.
             (Purpose::Leave(_) | Purpose::Stop, _) => true,
         };
-        is_up_to_date && is_fulfilled(cx, state, &self.change)
+        is_up_to_date && is_fulfilled(state, &self.change)
     }
 
     /// The error for a request without an answer. Only a request that was never sent has certainly changed nothing.
@@ -226,11 +226,11 @@ impl Changes {
         let Some(raft) = &state.raft else {
             return Some(Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
         };
-        if pending.is_fulfilled(cx, state) {
+        if pending.is_fulfilled(state) {
             return Some(Ok(()));
         }
         // The log shows the change, but may be outdated. The leader would write a needless entry for the request.
-        let awaits_read = is_fulfilled(cx, state, &pending.change);
+        let awaits_read = is_fulfilled(state, &pending.change);
         let is_stop = pending.purpose == Purpose::Stop;
         // If the whole cluster stops, its last nodes need not wait for a leader.
         let is_in_vain = is_stop && state.leader.is_none() && !raft.configuration().is_quorum(|id| cx.can_send_to(id));
@@ -258,10 +258,8 @@ impl Changes {
             return pending.refuse(refusal);
         }
         let message = PeerMessage::Change { group: state.id, change: pending.change.clone() };
-        // On a working link, a send fails only if the peer's release does not know the message.
-        let is_unknown_to_leader = !cx.send(leader, Lane::Control, &message) && cx.links().is_up(leader);
-        let reason = "the leader runs an older release, which cannot do this: upgrade it first";
-        is_unknown_to_leader.then(|| Err(Unchanged::Refused(reason.to_owned())))
+        cx.send(leader, Lane::Control, &message);
+        None
     }
 
     pub(crate) fn on_refused(
@@ -287,7 +285,7 @@ impl Changes {
     pub(crate) fn shut_down(&mut self, cx: &mut Context, state: &State) {
         for pending in std::mem::take(&mut self.pending) {
             let unanswered = || pending.unanswered("this node is stopping".to_owned());
-            let result = if pending.is_fulfilled(cx, state) { Ok(()) } else { Err(unanswered()) };
+            let result = if pending.is_fulfilled(state) { Ok(()) } else { Err(unanswered()) };
             self.end(cx, &pending, result);
         }
     }
@@ -463,15 +461,12 @@ impl Changes {
     }
 }
 
-fn is_fulfilled(cx: &Context, state: &State, change: &Change) -> bool {
+fn is_fulfilled(state: &State, change: &Change) -> bool {
     let Some(configuration) = state.raft.as_ref().and_then(Raft::committed_configuration) else { return false };
-    // The leader of an older release stores no choice, and writes no entry for it.
-    let protocol = state.leader.and_then(|leader| cx.links().protocol_of(leader.id));
     let has_chosen = |voters: &[NodeId]| {
         let chosen = configuration.chosen_voters();
         let is_chosen = |id: &NodeId| configuration.get(*id).is_some_and(|node| chosen.contains(&node.name));
-        protocol.is_some_and(|protocol| protocol < PROTOCOL_OF_CHOICE)
-            || chosen.len() == voters.len() && voters.iter().all(is_chosen)
+        chosen.len() == voters.len() && voters.iter().all(is_chosen)
     };
     match *change {
         // With `voters_wanted` at 0, the leader never changes the voters by itself, and the request leaves it so.

@@ -31,7 +31,7 @@ impl View<'_> {
 
     fn obstacle_in_learner(&self, learner: NodeId, outgoing: NodeId, accepted: Causes) -> Option<String> {
         let causes = self.causes(learner).without(accepted);
-        // The fitness comes with each heartbeat, also from older releases. An unfit node may not store the change. A
+        // The fitness comes with each heartbeat. An unfit node may not store the change. A
         // slow node is reluctant to lead.
         let is_slow = causes != self.causes(learner);
         let fitness_min = if is_slow { Fitness::Reluctant } else { self.fitness(outgoing).max(Fitness::Reluctant) };
@@ -50,8 +50,6 @@ impl View<'_> {
             Some(format!("{name} is back or replaced"))
         } else if self.fitness(voter) == Fitness::Unfit {
             Some(format!("{name} is healthy"))
-        } else if *self.reach(voter) == Reach::OlderRelease {
-            Some(format!("{name} is upgraded"))
         } else {
             self.obstacle_in_links(voter, next)
         }

@@ -64,8 +64,8 @@ impl View<'_> {
         })
     }
 
-    /// Whether the leader may consider an optional swap at all. Older releases state neither a zone nor the kind of
-    /// their disk (their `placement`), so any swap would be a guess while one of them runs.
+    /// Whether the leader may consider an optional swap at all. A swap would be a guess while the zone or the kind of
+    /// disk (the `placement`) of a running node is unknown.
     fn may_rebalance(&self) -> bool {
         let mut running =
             self.configuration.nodes().iter().filter(|node| self.liveness(node.id) == Liveness::Responsive);

@@ -10,7 +10,6 @@ use crate::context::{Activity, Context};
 use crate::group::state::State;
 use crate::io::{Member, MemberState};
 use crate::mutants::mutant;
-use crate::peers::message::PROTOCOL_OF_FINDINGS;
 use crate::raft::Role;
 use crate::sorted::VecMap;
 
@@ -49,10 +48,8 @@ pub(super) fn view<'a>(
             _ => Liveness::Doubtful,
         };
         let findings = cx.findings_of(node.id);
-        let is_older = cx.links().protocol_of(node.id).is_some_and(|protocol| protocol < PROTOCOL_OF_FINDINGS);
         let reach = match findings {
             Some(it) if it.nodes_digest == nodes_digest => Reach::AllBut(it.unreached.clone()),
-            _ if is_older => Reach::OlderRelease,
             _ => Reach::Awaited,
         };
         let described = NodeFacts {

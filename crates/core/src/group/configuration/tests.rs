@@ -340,7 +340,7 @@ fn the_votes_return_only_while_all_is_calm() {
     assert_eq!(nodes().next(), "1 3 4 | 2 5");
     assert_eq!(in_zones("a2 b2 c2 a1 b1 c1").next(), "nothing");
     assert_eq!(nodes().wanted(0).next(), "nothing");
-    assert_eq!(nodes().with(5, |b2| b2.placement = None).next(), "nothing", "an older release");
+    assert_eq!(nodes().with(5, |b2| b2.placement = None).next(), "nothing", "no greeting yet");
     assert_eq!(
         nodes().with(3, |b1| b1.stability = Stability::Unstable).next(),
         "c1 takes the vote of a2 once b1 keeps up with the leader"
@@ -372,7 +372,6 @@ fn only_a_swap_for_zones_needs_all_voters() {
     check(&|| away(3), "b1 is back or replaced");
     check(&|| nodes().with(3, |b1| b1.fitness = Fitness::Unfit), "b1 is healthy");
     check(&|| nodes().with(3, misses(1)), "a1 and b1 reach each other");
-    check(&|| nodes().with(4, |c1| c1.reach = Reach::OlderRelease), "c1 is upgraded");
     assert!(away(2).choosing("c1").next().ends_with("once b1 keeps up with the leader"));
 }
 

@@ -33,8 +33,7 @@ pub(super) struct NodeFacts {
     pub(super) name: String,
     pub(super) durability: Durability,
     pub(super) may_vote: bool,
-    /// The node's zone, and whether its disk persists. `None` if the node has no link to the leader, or runs a release
-    /// before 0.1.6.
+    /// The node's zone, and whether its disk persists. `None` if the node has no link to the leader.
     pub(super) placement: Option<Placement>,
     /// This zone counts while there is no placement.
     pub(super) last_zone: Option<String>,
@@ -58,8 +57,6 @@ pub(super) enum Reach {
     AllBut(Vec<NodeId>),
     /// The node has made no statement since the last node has joined or left.
     Awaited,
-    /// Releases up to 0.1.6 state neither their links nor their causes.
-    OlderRelease,
 }
 
 /// The statement of a node about its near future.

@@ -44,7 +44,7 @@ pub(super) fn much_quicker(cx: &Context, raft: &Raft) -> Option<NodeId> {
 }
 
 /// The fittest voter that has caught up, and whose clock agrees with the majority. Even a slow or drained one does less
-/// harm than a wrong date. A voter of an older release states no date, so it is the last choice.
+/// harm than a wrong date. A voter whose date is unknown is the last choice.
 pub(super) fn with_right_date(cx: &Context, raft: &Raft) -> Option<NodeId> {
     let ranked = raft.configuration().voters().filter_map(|id| {
         let peer = raft.peer(id)?;

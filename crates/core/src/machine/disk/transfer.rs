@@ -50,11 +50,10 @@ pub struct PieceRequest {
     /// The hash of the bytes that the receiver has at this place.
     #[prost(fixed64, tag = "5")]
     pub(super) hash: u64,
-    /// The receiver may have the following pieces, too. Releases up to 0.1.6 neither set nor read this.
+    /// The receiver may have the following pieces, too.
     #[prost(bool, tag = "6")]
     pub(super) wants_hashes: bool,
-    /// The image of the earlier pieces. If the sender has another one now, it only names that. Releases up to 0.1.6
-    /// neither set nor read this.
+    /// The image of the earlier pieces. If the sender has another one now, it only names that.
     #[prost(fixed64, optional, tag = "7")]
     pub(super) continued_id: Option<u64>,
 }

@@ -50,12 +50,6 @@ impl Links {
             || self.book.addresses.get(&address).is_some_and(|owner| owner.is_some_and(|owner| self.is_up(owner)))
             || self.links.values().any(leads_there)
     }
-
-    /// Makes the longest pause before this peer is dialled again.
-    pub(crate) fn back_off(&mut self, now: Instant, peer: NodeId) {
-        // The count is one above the limit, so that `dial` does not report the peer as unreachable.
-        self.book.pause(now, Target::Node(peer), FAILURES_UNTIL_UNREACHABLE + 1);
-    }
 }
 
 impl Links {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::table::{LinkEvent, LinkState, Links, WINDOW_BYTES};
 use crate::io::{Lane, LinkId};
-use crate::peers::message::{Hello, PROTOCOL_OF_ECHOES, Pace, PeerMessage, Refusal};
+use crate::peers::message::{Hello, Pace, PeerMessage, Refusal};
 use crate::wire::decode_peer_message;
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
 
@@ -25,7 +25,7 @@ pub(crate) struct Sender {
 }
 
 impl Links {
-    /// Handles a frame. `own` returns this node's own greeting. A peer must read the format version `format_needed`.
+    /// Handles a frame. `own` returns this node's own greeting.
     /// `outdated_proof` says whether a peer runs on an old copy of its data directory. Returns the message if it is for
     /// other parts of the node.
     pub(crate) fn handle_frame(
@@ -34,14 +34,11 @@ impl Links {
         link: LinkId,
         bytes: &Bytes,
         own: impl Fn() -> Hello,
-        format_needed: u32,
         outdated_proof: impl FnOnce(&Hello) -> Option<String>,
     ) -> Option<(Sender, PeerMessage)> {
         // This node may have closed the link while the frame was on its way.
         let mut entry = self.links.get_mut(&link)?;
-        if let LinkState::Inbound { hello, answered, bytes_since, .. } = &mut entry.state
-            && hello.protocol >= PROTOCOL_OF_ECHOES
-        {
+        if let LinkState::Inbound { answered, bytes_since, .. } = &mut entry.state {
             *bytes_since = bytes_since.saturating_add(bytes.len());
             if *bytes_since >= KEEPALIVE_AFTER_BYTES && now.since(*answered) > self.echoes.keepalive_interval() {
                 *answered = now;
@@ -79,12 +76,8 @@ impl Links {
                 self.events.push_back(LinkEvent::Outdated(refusal.reason));
                 self.close(link);
             }
-            (LinkState::Accepted { .. }, PeerMessage::Hello(hello)) => {
-                self.on_hello(now, link, *hello, own(), format_needed)
-            }
-            (LinkState::Dialling { .. }, PeerMessage::Welcome(hello)) => {
-                self.on_welcome(now, link, *hello, &own(), format_needed)
-            }
+            (LinkState::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own()),
+            (LinkState::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own()),
             (LinkState::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
             // A ping instead of a greeting is a *trial*: the peer tests whether a new connection works, because its
             // link is silent.

@@ -1,22 +1,22 @@
 //! The handshake of a link, called the *greeting*: the dialling node sends `Hello`, and gets `Welcome` or `Refused`.
 //!
-//! Each side checks the cluster id, the node id and the format version of the other one. No other message counts before
-//! that, so a reused address or a copied data directory cannot pass for a member of the cluster.
+//! Each side checks the cluster id, the node id and the protocol version of the other one. No other message counts
+//! before that, so a reused address or a copied data directory cannot pass for a member of the cluster.
 
 use super::address_book::Contact;
 use super::table::{Link, LinkEvent, LinkState, Links};
 use crate::Instant;
 use crate::io::{Lane, LinkId};
 use crate::mutants::mutant;
-use crate::peers::message::{Hello, PROTOCOL_OF_DATES, PROTOCOL_OF_ECHOES, PeerMessage, Refusal};
+use crate::peers::message::{Hello, PROTOCOL_MIN, PeerMessage, Refusal};
 use crate::peers::releases;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::warnings::Subject;
 use crate::wire::Assembler;
 
 impl Links {
-    pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello, format_needed: u32) {
-        if let Err(rejection) = check_greeting(&hello, &own, format_needed) {
+    pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello) {
+        if let Err(rejection) = check_greeting(&hello, &own) {
             if let Some(reason) = self.report_rejection(rejection, &hello, &own) {
                 let refusal = Refusal { cluster_id: own.cluster_id, reason, outdated: None };
                 self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
@@ -91,8 +91,8 @@ impl Links {
         self.close(link);
     }
 
-    pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format_needed: u32) {
-        if let Err(rejection) = check_greeting(&hello, own, format_needed) {
+    pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello) {
+        if let Err(rejection) = check_greeting(&hello, own) {
             self.report_rejection(rejection, &hello, own);
             self.note_outcome_of_dial(link, true);
             self.pause_after_wrong_peer(now, link);
@@ -120,18 +120,13 @@ impl Links {
         self.record_greeting(now, &hello, own);
         self.book.on_reached(hello.from, to);
         self.outbound.insert(hello.from, link);
-        self.echoes.on_link_up(now, hello.from, hello.protocol >= PROTOCOL_OF_ECHOES);
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = LinkState::Outbound {
-                peer: hello.from,
-                nonce: hello.nonce,
-                protocol: hello.protocol,
-                to,
-                window_used: 0,
-            };
+            entry.state = LinkState::Outbound { peer: hello.from, nonce: hello.nonce, to, window_used: 0 };
             entry.deadline = None;
         }
-        if hello.protocol >= PROTOCOL_OF_DATES {
+        // An older peer has this link only for the bootstrap, and might close it at a ping.
+        if hello.protocol >= PROTOCOL_MIN {
+            self.echoes.on_link_up(now, hello.from);
             // A node that has just booted must know the date of its voters before they can elect it.
             self.send_on(link, Lane::Control, &PeerMessage::Echo(now));
         }
@@ -201,16 +196,16 @@ enum Rejection {
     OtherClusterId,
     /// Another process uses this node's identity.
     SameNodeId,
-    /// The build of the peer cannot read the log of this node.
+    /// The release of the peer is too old.
     TooOld(String),
 }
 
-fn check_greeting(hello: &Hello, own: &Hello, format_needed: u32) -> Result<(), Rejection> {
+fn check_greeting(hello: &Hello, own: &Hello) -> Result<(), Rejection> {
     if hello.cluster_id != own.cluster_id && !mutant!(ClusterIdNotCompared) {
         return Err(Rejection::OtherClusterId);
     }
     if hello.from == own.from {
         return Err(if hello.nonce == own.nonce { Rejection::OwnProcess } else { Rejection::SameNodeId });
     }
-    releases::too_old(hello, own, format_needed).map(Rejection::TooOld).map_or(Ok(()), Err)
+    releases::too_old(hello, own).map(Rejection::TooOld).map_or(Ok(()), Err)
 }

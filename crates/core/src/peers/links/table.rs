@@ -45,7 +45,7 @@ pub(crate) enum LinkEvent {
     Warning(Subject, String),
     /// A peer has proved that this process runs on an old copy of its data directory.
     Outdated(String),
-    /// This peer was refused, because its release cannot read the log.
+    /// This peer was refused, because its release is too old.
     TooOld(NodeId, String),
 }
 
@@ -71,7 +71,7 @@ pub(super) enum LinkState {
     Dialling { expected: Option<NodeId>, to: SocketAddr, up: bool },
     /// The peer welcomed this node, and this node sends on the link. `nonce` identifies the peer's process, and
     /// `window_used` counts toward [`WINDOW_BYTES`].
-    Outbound { peer: NodeId, nonce: Nonce, protocol: u32, to: SocketAddr, window_used: usize },
+    Outbound { peer: NodeId, nonce: Nonce, to: SocketAddr, window_used: usize },
     /// The peer has not greeted yet. `has_opened` means that its first bytes were valid for the cluster key, although
     /// they may be a replay.
     Accepted { source: IpAddr, has_opened: bool },
@@ -134,21 +134,17 @@ impl Links {
         self.events.pop_front()
     }
 
-    /// Returns false if there is no outbound link to the peer, or if its build does not know the message.
+    /// Returns false if there is no outbound link to the peer.
     pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
         let Some(&link) = self.outbound.get(&to) else {
             return false;
         };
-        if message.protocol_needed() > 0 && self.protocol_of(to) < Some(message.protocol_needed()) {
-            return false;
-        }
         self.send_on(link, lane, message);
         true
     }
 
-    /// Encodes a message once, and sends it to each of `peers` that has a link. Every build must know the message.
+    /// Encodes a message once, and sends it to each of `peers` that has a link.
     pub(crate) fn send_to_each(&mut self, peers: &[NodeId], lane: Lane, message: &PeerMessage) {
-        debug_assert_eq!(message.protocol_needed(), 0);
         let mut links = peers.iter().filter_map(|peer| self.outbound.get(peer).copied());
         let Some(mut link) = links.next() else { return };
         // Each link but the last gets clones of the frames. The last one takes the frames themselves.
@@ -170,14 +166,6 @@ impl Links {
             *window_used += piece.cost();
             self.echoes.on_used(to);
             self.send_on(link, Lane::Messages, &PeerMessage::Piece(piece));
-        }
-    }
-
-    /// `None` without an outbound link.
-    pub(crate) fn protocol_of(&self, peer: NodeId) -> Option<u32> {
-        match self.links.get(self.outbound.get(&peer)?)?.state {
-            LinkState::Outbound { protocol, .. } => Some(protocol),
-            _ => None,
         }
     }
 

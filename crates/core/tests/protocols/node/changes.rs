@@ -15,7 +15,7 @@ fn greeting(number: u8) -> Hello {
 }
 
 /// Returns the greeting of one of three founders.
-fn formed(number: u8) -> bootstrap::Hello {
+pub(super) fn formed(number: u8) -> bootstrap::Hello {
     let claim = Claim::Formed { uuid: UUID, members: (1..=3).map(NodeId).collect(), is_final: true };
     let (name, durability, revision) = (format!("n{number}"), Durability::Fsync, 1);
     bootstrap::Hello {

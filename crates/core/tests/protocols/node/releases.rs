@@ -1,4 +1,4 @@
-//! How a node treats peers of earlier releases, whose greetings name no format.
+//! How a node treats peers that are too old, and a log that release 0.1.0 began.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::support::{Host, SECOND, hello, turn};
 use crate::samples::formed_by;
 
 fn released() -> Hello {
-    Hello { format_max: None, ..hello() }
+    Hello { protocol: 6, bootstrap: Some(super::changes::formed(2)), ..hello() }
 }
 
 /// Node 1 with the data of 0.1.0. A snapshot may cover its only entry.
@@ -43,14 +43,14 @@ fn is_refused(host: &mut Host, hello: Hello) -> bool {
 }
 
 #[test]
-fn a_node_with_data_of_the_first_release_refuses_older_builds_and_writes_nothing() {
+fn a_peer_that_is_too_old_gets_one_refusal() {
     let mut host = upgraded(false);
-    assert!(is_refused(&mut host, released()));
+    assert!(is_refused(&mut host, released()) && is_refused(&mut host, released()));
     assert_eq!(remedies(&host), 1);
     host.wait(30 * SECOND);
     assert_eq!(host.written, []);
     let Stage::WaitingForLeader { waiting } = host.node.status().stage else { panic!("it has no majority") };
-    assert!(waiting.contains("n2 (it runs an older release). To upgrade, stop all nodes"), "{waiting}");
+    assert!(waiting.contains("n2 (it runs an older release). To go on, upgrade release by release"), "{waiting}");
     assert!(!is_refused(&mut host, hello()));
 }
 
@@ -73,40 +73,37 @@ fn a_node_sends_nothing_to_an_older_build_that_welcomes_it() {
 }
 
 #[test]
-fn one_snapshot_after_the_conversion_frees_the_postcard_commands_and_the_refusal_stays() {
+fn one_snapshot_after_the_conversion_frees_the_postcard_commands() {
     let mut host = upgraded(true);
     host.turn([]);
     let format = LogFormat::Converted { at: Index(2) };
     turn(&mut host.node, host.now, [Input::Applied(Applied { through: Index(2), format, ..Applied::default() })]);
     let outputs: Vec<Output> = std::iter::from_fn(|| host.node.poll_output()).collect();
     assert!(outputs.iter().any(|output| matches!(output, Output::FreeLog(covered) if covered.last.index == Index(2))));
-    assert!(is_refused(&mut host, released()));
 }
 
-/// Lets the peer welcome node 1. Returns the link, and the first message after the greeting.
-fn welcome(host: &mut Host, hello: Hello) -> (LinkId, Option<PeerMessage>) {
+/// Lets the peer welcome node 1. Returns the link.
+fn welcome(host: &mut Host, hello: Hello) -> LinkId {
     host.greet(hello.clone());
     let (link, _) = host.dialled.pop().unwrap();
     host.turn([Input::Connected(link)]);
-    host.told.clear();
     host.say(link, &PeerMessage::Welcome(Box::new(hello)));
-    (link, host.told.iter().find(|(on, _)| *on == link).map(|(_, message)| message.clone()))
+    link
+}
+
+/// Otherwise it might form a second cluster beside the old one.
+#[test]
+fn a_new_node_keeps_its_link_to_an_older_cluster_and_sends_no_ping() {
+    for (peer, pings) in [(released(), 0), (hello(), 1)] {
+        let mut host = Host::start(3, Phase::Fresh);
+        let link = welcome(&mut host, peer);
+        assert!(host.open.contains(&link) && host.pings.min(1) == pings);
+    }
 }
 
 #[test]
-fn any_other_node_works_with_an_older_build_unless_that_closes_its_links_at_the_probe() {
-    let probe = Some(PeerMessage::Receipt(0));
-    assert_ne!(welcome(&mut Host::start(3, Phase::Fresh), hello()).1, probe);
-    for (stays, warnings) in [(Duration::ZERO, 1), (2 * SECOND, 0)] {
-        let mut host = Host::start(3, Phase::Fresh);
-        for _ in 0..8 {
-            let (link, first) = welcome(&mut host, released());
-            assert_eq!(first, probe);
-            host.wait(stays);
-            host.hang_up(link);
-        }
-        assert_eq!(remedies(&host), warnings);
-    }
+fn an_older_peer_without_consensus_is_refused_at_once() {
+    assert!(is_refused(&mut Host::start(3, Phase::Fresh), Hello { uuid: None, bootstrap: None, ..released() }));
 }
 
 #[test]

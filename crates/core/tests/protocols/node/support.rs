@@ -8,8 +8,9 @@ use bytes::Bytes;
 use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::io::{Event, Input, LinkEnd, LinkId, Meta, Output, RequestId};
 use slimcluster_core::machine::Applied;
-use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, peers::topics};
+use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::peers::message::{Hello, PeerMessage};
+use slimcluster_core::peers::topics;
 use slimcluster_core::raft::{AppendEntriesResponse, Message, PreVoteResponse, RequestVoteResponse};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::swim::{Body, Update};
@@ -40,6 +41,7 @@ pub struct Host {
     pub dialled: Vec<(LinkId, SocketAddr)>,
     pub closed: Vec<LinkId>,
     pub told: Vec<(LinkId, PeerMessage)>,
+    pub pings: usize,
     pub sent: Vec<(SocketAddr, Bytes)>,
     pub written: Vec<Write>,
     pub remembered: Vec<NodeId>,
@@ -109,6 +111,7 @@ impl Host {
             dialled: Vec::new(),
             closed: Vec::new(),
             told: Vec::new(),
+            pings: 0,
             sent: Vec::new(),
             written: Vec::new(),
             remembered: Vec::new(),
@@ -182,7 +185,12 @@ impl Host {
                     let assembled = self.assemblers.entry(link).or_default().push(&bytes).unwrap();
                     if let Some(message) = assembled.map(|message| decode_peer_message(message).unwrap()) {
                         self.answer(link, &message);
-                        self.told.push((link, message));
+                        match message {
+                            PeerMessage::Echo(_) => self.pings += 1,
+                            // A keepalive.
+                            PeerMessage::Receipt(0) => {}
+                            message => self.told.push((link, message)),
+                        }
                     }
                 }
                 Output::Datagram { to, bytes } => self.sent.push((to, bytes)),
@@ -211,6 +219,9 @@ impl Host {
 
     fn answer(&mut self, link: LinkId, message: &PeerMessage) {
         match (message, &self.accepts, self.agrees_on) {
+            (PeerMessage::Echo(sent), Some(_), _) => {
+                self.say(link, &PeerMessage::EchoResponse(*sent, Default::default(), None))
+            }
             (PeerMessage::Hello(_), Some(hello), _) => {
                 let welcome = PeerMessage::Welcome(Box::new(hello.clone()));
                 // Node 2 keeps only the newest link that node 1 has dialled. Such links have odd ids.
@@ -273,7 +284,7 @@ pub fn hello() -> Hello {
         nonce: Nonce(2),
         last: LogId::default(),
         format_max: Some(slimcluster_core::format::FORMAT_MAX),
-        protocol: 0,
+        protocol: slimcluster_core::peers::message::PROTOCOL,
         meta: Meta::default(),
         bootstrap: None,
     }

@@ -178,7 +178,6 @@ impl<S: Scenario> Cluster<S> {
             }
             Output::Connect { link, to } => self.network.connect(now, endpoint, link, to),
             Output::Frame { link, lane, bytes } => {
-                let bytes = self.as_of_older_peer(endpoint, link, &bytes).unwrap_or(bytes);
                 self.check_frame(endpoint, link, &bytes)?;
                 let gate = self.process(endpoint).and_then(|process| process.gate.as_mut());
                 let bytes = match gate {

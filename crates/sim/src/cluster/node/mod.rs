@@ -4,12 +4,10 @@
 //! * [`process`]: the state of one running node; [`lifecycle`]: its start and its crash;
 //! * [`event_loop`]: one step, and its outputs; [`threads`]: the work on the log and the state machines;
 //! * `gate`: the encryption at the node port; `keys`: the keys of a place, and their change;
-//! * `older_peer`: the messages of the last release.
 
 pub mod event_loop;
 mod gate;
 pub(crate) mod keys;
 pub mod lifecycle;
-mod older_peer;
 pub mod process;
 pub mod threads;

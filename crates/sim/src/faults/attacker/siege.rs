@@ -286,7 +286,7 @@ fn guest(attacker: &Attacker, victim: Option<NodeId>, rng: &mut Random) -> Vec<B
         nonce: Nonce(rng.next()),
         last: LogId { index: Index(rng.below(1 << 40)), term: Term(rng.below(1 << 40)) },
         format_max: None,
-        protocol: 0,
+        protocol: slimcluster_core::peers::message::PROTOCOL,
         meta: Meta { http: None, consensus: true, ..Meta::default() },
         bootstrap: None,
     };

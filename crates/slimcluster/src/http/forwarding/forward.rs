@@ -240,8 +240,7 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Fails unless the target has passed its health probe. Returns `None` for a target that is not probed, such as a
-    /// node of an older release.
+    /// Fails unless the target has passed its health probe. Returns `None` for a target that is not probed.
     async fn check_probe(&self, target: &Target) -> Result<Option<Arc<TargetHealth>>, Failure> {
         let Some(cluster) = self.layer.cluster() else { return Ok(None) };
         let Some(health) = TargetHealth::of(cluster, target.node) else {

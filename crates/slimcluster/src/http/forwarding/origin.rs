@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use axum::extract::{ConnectInfo, Request};
 use http::HeaderValue;
 use slimcluster_seal::{Key, Keyring};
+use subtle::ConstantTimeEq as _;
 
 use crate::http::headers;
 
@@ -28,7 +29,9 @@ impl ClientAddress {
         let proven = || {
             let (client, signature) = request.headers().get(&headers::CLIENT)?.to_str().ok()?.split_once(' ')?;
             let signature = u128::from_str_radix(signature, 16).ok()?;
-            ring?.keys().find(|key| sign(key, client, addressee) == signature).and(client.parse().ok())
+            let has_signed =
+                |key: &&Key| sign(key, client, addressee).to_le_bytes().ct_eq(&signature.to_le_bytes()).into();
+            ring?.keys().find(has_signed).and(client.parse().ok())
         };
         ClientAddress(proven())
     }

@@ -27,7 +27,7 @@ pub(super) struct FinishOnDisconnect<T: 'static> {
     pub body: Payload,
     /// The forwarding layer that has accepted the request. It has the limit of orphans, and their timeout.
     pub layer: Delegate,
-    /// `None` if an older release has forwarded the request.
+    /// `None` if the request names no id.
     pub request: Option<RequestId>,
 }
 

@@ -31,11 +31,10 @@ use crate::http::answers;
 use crate::settings::variables::{KEY, OPS, REQUIRE_TOKEN};
 
 /// A part of the path of each guarded route. The program may nest our routers under a prefix.
-const GUARDED_PATHS: [&str; 19] = [
+const GUARDED_PATHS: [&str; 18] = [
     "/admin/backup",
     "/admin/compact",
     "/admin/compare",
-    "/admin/convert",
     "/admin/drain",
     "/admin/remove",
     "/admin/run",

@@ -6,16 +6,12 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::time::Duration;
 
-use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response, Result};
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
-use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
 use crate::Cluster;
 use crate::base::excerpt::Excerpt;
@@ -24,8 +20,6 @@ use crate::metrics::{Action, ActionAnswer};
 
 /// Without the last header, nginx would hold the lines of a long answer back.
 const HEADERS: [(&str, &str); 2] = [("content-type", "application/x-ndjson"), ("x-accel-buffering", "no")];
-/// Less than the CLI's timeout of 30 s, so that the CLI gets a response.
-const CONVERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the action `name` on the object `row` of `table`.
 pub(super) async fn act(cluster: Cluster, table: String, name: String, row: String, body: Body) -> Result<Response> {
@@ -50,22 +44,6 @@ pub(super) async fn act(cluster: Cluster, table: String, name: String, row: Stri
         never = pass_body => never,
     };
     Ok(response(&cluster, answer))
-}
-
-/// `POST /admin/convert` runs the action `convert`, which moves a database of release 0.1.2 to the current storage
-/// engine. Unlike [`act`], it has its own responses for success and for a wrong name.
-pub(super) async fn convert(cluster: Cluster, row: String) -> Result<Response> {
-    let unknown = format!("{} is no database of slimcluster-sqlite on this node", Excerpt(&row));
-    // The action needs no body, so it gets a channel whose sender is already dropped.
-    let action = Action { name: "convert".to_owned(), row: row.clone(), body: mpsc::channel(1).1 };
-    // The extension lists its databases in the table named "database".
-    let answering = cluster.act("database", action).ok_or_else(|| answers::refused(StatusCode::CONFLICT, unknown))?;
-    let late = |_| answers::unknown("the database has not answered in time: ask again");
-    Ok(match timeout(CONVERSION_TIMEOUT, answering).await.map_err(late)?? {
-        // The action has finished. While it runs, it responds with `Running`, which becomes a 202.
-        ActionAnswer::Whole(_) => Json(json!({ "converted": row })).into_response(),
-        other => response(&cluster, other),
-    })
 }
 
 fn response(cluster: &Cluster, answer: ActionAnswer) -> Response {

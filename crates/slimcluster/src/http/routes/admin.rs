@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::access::Access;
-use super::actions::{act, convert};
+use super::actions::act;
 use super::backup::backup;
 use crate::base::excerpt::Excerpt;
 use crate::http::answers;
@@ -76,10 +76,6 @@ impl Cluster {
     ///   if the node that received the request has no schedule with that name.
     /// * `POST /admin/compact`: like [`Kv::compact`](crate::Kv::compact). 200 with the last forgotten revision, 503 or
     ///   504, or 409 with the nodes of an older release.
-    /// * `POST /admin/convert?name=DATABASE`: moves a database of release 0.1.2 to the present engine, with no way
-    ///   back. 200 when that is done, 202 while it runs, and 503 or 504 if the database is unavailable. 409 means that
-    ///   the conversion was rejected, or that the node that received the request has no such database. It is safe to
-    ///   ask again.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: the [actions](crate::metrics::ShownTable::with_actions) on a
     ///   queue or a database, for the dashboard and for `slimcluster sql`. 404 if this node has no such row.
@@ -104,8 +100,8 @@ impl Cluster {
 
     fn admin_routes(&self) -> Router {
         // Each route needs its own handle of the cluster.
-        let [resized, removed, moved, drained, saved, copied, scheduled, converted, compared, compacted] =
-            [(); 10].map(|()| self.clone());
+        let [resized, removed, moved, drained, saved, copied, scheduled, compared, compacted] =
+            [(); 9].map(|()| self.clone());
         let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
@@ -122,7 +118,6 @@ impl Cluster {
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
             .route("/admin/compact", post(|_: NoParameters| compact(compacted)))
-            .route("/admin/convert", post(|Query(Name { name })| convert(converted, name)))
             .route("/admin/backup", get(|| backup(copied)))
             .route("/admin/compare", post(|| compare(compared)))
             .route("/admin/transfer", post(transfer))

@@ -321,7 +321,7 @@ mod tests {
 
     use super::*;
 
-    /// `cargo xtask interface` guards the other fields. Its nodes are healthy, so they never show these.
+    /// Other tests have healthy nodes, which never show these fields.
     #[test]
     fn the_rare_fields_keep_their_names() {
         let mut view = ClusterView::of(&Cluster::new(Arc::new(crate::driver::shared()), Arc::default()));

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use slimcluster_seal::{Keyring, Scope};
+use subtle::ConstantTimeEq as _;
 
 pub(crate) struct Tokens {
     /// The tokens of each accepted cluster key, of which there are several during a key rotation. Empty without a
@@ -30,12 +31,7 @@ impl Tokens {
 
     /// `None` if `given` is no token of this cluster.
     pub(super) fn scope_of(&self, given: &str) -> Option<Scope> {
-        self.accepted.iter().find(|(token, _)| constant_time_eq(token, given)).map(|(_, scope)| *scope)
+        // The time must not tell how many digits are right.
+        self.accepted.iter().find(|(token, _)| token.as_bytes().ct_eq(given.as_bytes()).into()).map(|(_, scope)| *scope)
     }
-}
-
-/// Compares in constant time, so that an attacker cannot guess a token digit by digit.
-fn constant_time_eq(token: &str, given: &str) -> bool {
-    let differences = token.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
-    token.len() == given.len() && std::hint::black_box(differences) == 0
 }

@@ -139,7 +139,7 @@ pub async fn serve_both(app: Router) -> String {
     authority
 }
 
-/// Like [`serve`], with a server that speaks only HTTP/1.1, as the nodes of earlier releases do.
+/// Like [`serve`], with a server that speaks only HTTP/1.1.
 pub async fn serve_http1(app: Router) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let authority = listener.local_addr().unwrap().to_string();

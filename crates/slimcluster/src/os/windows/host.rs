@@ -2,12 +2,10 @@
 
 use std::fs::File;
 use std::io;
-use std::os::windows::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use winapi_util::Handle;
 use winapi_util::sysinfo::{ComputerNameKind, get_computer_name};
-use windows_sys::Win32::Storage::FileSystem::{FILE_ADD_FILE, FILE_FLAG_BACKUP_SEMANTICS};
 
 pub(crate) fn name() -> Option<String> {
     get_computer_name(ComputerNameKind::PhysicalDnsHostname).ok()?.into_string().ok()
@@ -15,13 +13,6 @@ pub(crate) fn name() -> Option<String> {
 
 pub(crate) fn open_running_program() -> io::Result<File> {
     File::open(std::env::current_exe()?)
-}
-
-/// Whether this process may create files in the directory.
-pub(crate) fn may_write_in(directory: &Path) -> bool {
-    let mut options = File::options();
-    directory.is_dir()
-        && options.access_mode(FILE_ADD_FILE).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(directory).is_ok()
 }
 
 /// A number that differs for another file that takes the place of this one.

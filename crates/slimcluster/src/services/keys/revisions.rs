@@ -4,19 +4,12 @@
 //! A revision is a log index plus a *base*. A recovery or restore can lose the end of the log, so indexes repeat. The
 //! command `Rebase` then raises the base, before any key is written or watched (rule 50 in `RULES.md`).
 
-use std::sync::PoisonError;
-use std::time::Duration;
-
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Command, Coordination, Keys, needed_base};
 use slimcluster_core::io;
-use tokio::time::Instant;
 
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::replicated::Replicated;
-
-/// The pause before the next `Rebase`, after a node of an older release has prevented it.
-const REBASE_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 impl Replicated<Coordination> {
     /// A linearizable read of all keys, with the last log entry that is completely applied to them.
@@ -54,18 +47,8 @@ impl Replicated<Coordination> {
         if present >= base {
             return Ok(());
         }
-        let refused_at = || keys.rebase_refused.lock().unwrap_or_else(PoisonError::into_inner);
-        if refused_at().is_some_and(|at| at.elapsed() < REBASE_AGAIN_AFTER) {
-            return Ok(());
-        }
         match Box::pin(self.submit(Command::Rebase { base })).await {
             Ok(_) => Ok(()),
-            // A node of release 0.1.1 cannot read `Rebase`. That must not block the key-value store. The base follows
-            // after its upgrade.
-            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => {
-                *refused_at() = Some(Instant::now());
-                Ok(())
-            }
             Err(SubmitError::NotCommitted(Refused::Overloaded)) => Err(io::Refused::Overloaded),
             Err(SubmitError::NotCommitted(Refused::ShuttingDown)) => Err(io::Refused::ShuttingDown),
             Err(SubmitError::NotCommitted(Refused::Failed { .. }) | SubmitError::Halted { .. }) => {

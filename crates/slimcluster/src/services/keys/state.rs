@@ -13,14 +13,11 @@ pub(in crate::services) struct KeyState {
     pub watchers: Watchers,
     /// A write was refused because the store is full, since the event loop last checked.
     pub(super) has_refused_a_key: AtomicBool,
-    /// When a node of an older release last prevented the command `Rebase`, which raises all later revisions after a
-    /// disaster recovery, so that none is used twice.
-    pub(super) rebase_refused: Mutex<Option<Instant>>,
     revision_base: AtomicU64,
 }
 
 impl KeyState {
-    /// The offset for revisions that a recovery has encoded in the cluster's new uuid, as release 0.1.2 expects. It is
+    /// The offset for revisions that a recovery has encoded in the cluster's new uuid. It is
     /// 0 unless the cluster was recovered.
     pub fn revision_base(&self) -> u64 {
         self.revision_base.load(Ordering::SeqCst)

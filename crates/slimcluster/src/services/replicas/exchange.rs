@@ -131,7 +131,7 @@ impl Exchange {
             for (peer, answer) in answers {
                 match answer.await {
                     Ok(bytes) => drop(self.on_samples(peer, &bytes)),
-                    // The peer runs an earlier release. Count the samples as sent, because a retry would not help.
+                    // The peer compares no states. Count the samples as sent, because a retry would not help.
                     Err(Unanswered::NoHandler) => {}
                     // Leave `sent` as it is, so that this peer is asked again.
                     Err(_) => continue,

@@ -29,7 +29,7 @@ pub(crate) struct Compared {
     differing: Vec<String>,
     /// Their digests differ, but so do their builds.
     other_build: Vec<String>,
-    /// They are down, run an earlier release, or have not answered in time.
+    /// They are down, or have not answered in time.
     not_compared: Vec<String>,
     /// The encoding of the state varies, or its checks are switched off.
     cannot_be_compared: Vec<String>,

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use slimcluster::contract::storage::Fault;
+use slimcluster::internal::open_log_on;
 use slimcluster::storage::{
     Baseline, Fetched, Generation, GroupId, KnownPeer, LogId, OpenOptions, Opened, Phase, Run, RunHeader, Storage,
-    StorageError, StorageReader, StorageWriter, Stored, Write, open_log_on,
+    StorageError, StorageReader, StorageWriter, Stored, Write,
 };
 use slimcluster::{Durability, Index, Memory, WallTime};
 use slimcluster_core::snapshots::MemorySnapshots;

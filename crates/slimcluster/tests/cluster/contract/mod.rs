@@ -1,7 +1,6 @@
 //! Runs the tests of `slimcluster::contract` on our own plug-ins, and shows that each fails for a plug-in with a flaw.
 
 mod codec;
-mod earlier_programs;
 mod faulty_disk;
 mod flawed_storage;
 mod flawed_transport;

@@ -1,7 +1,7 @@
 //! The copy loop of the conversion. It sends this node's old database file through the log into the page store, in
 //! repeated *passes*, until both are equal. `conversion/mod.rs` explains the method.
 //!
-//! Each commit carries a `Note`: `Copy` in an ordinary pass, `Pause` to make all nodes pause their writes, and
+//! Each commit carries a `Note`: `Copy` in an ordinary pass, `Pause` to make nodes of release 0.1.8 pause, and
 //! `Converted` to finish. A *snapshot* here is the old file at one moment, and not a Raft snapshot.
 
 use std::sync::{Arc, mpsc};
@@ -12,7 +12,8 @@ use slimcluster::{BoxError, Hold, log};
 use slimcluster_pages::{CommitId, Intent, Kind, PageError};
 use slimcluster_vfs::direct::DirectFile;
 
-use super::Conversion;
+use super::start::{report_obstacle, topic};
+use crate::engine::Engine;
 use crate::legacy::statements::{CHECKSUM_BYTES, PAGE_BYTES, Snapshot};
 use crate::lock;
 use crate::machine::{EngineStage, Note};
@@ -32,27 +33,19 @@ const WRITES_ARRIVE_WITHIN: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Takes the conversion lock, and makes one attempt.
-pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
-    let machine = &conversion.engine.machine;
-    let Ok(guard) = machine.cluster().lock(conversion.topic()).acquire().await else { return };
-    let copier = Copier {
-        file: conversion.engine.attached.open(),
-        hold: Hold::clone(&guard),
-        conversion: Arc::clone(conversion),
-    };
+pub(super) async fn take_turn(engine: &Arc<Engine>) {
+    let machine = &engine.machine;
+    let Ok(guard) = machine.cluster().lock(topic(engine)).acquire().await else { return };
+    let copier = Copier { file: engine.attached.open(), hold: Hold::clone(&guard), engine: Arc::clone(engine) };
     match tokio::task::spawn_blocking(move || copier.run()).await.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(()) => log!(INFO, database = machine.name(), "the conversion to pages is done"),
         // Another node has finished the conversion.
-        Err(_) if conversion.engine.local.stage() == EngineStage::Pages => {}
+        Err(_) if engine.local.stage() == EngineStage::Pages => {}
         Err(error) => {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
                 machine.report_damage(reason);
             }
-            // Log an error only if it differs from the previous one.
-            let progress = format!("the conversion tries again: {error}");
-            if lock(&conversion.progress).replace(progress.clone()).as_ref() != Some(&progress) {
-                log!(WARN, database = machine.name(), "{progress}");
-            }
+            report_obstacle(engine, error.to_string());
             // Keep the lock for a moment, so that writes can proceed before the next node pauses them again.
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
@@ -60,7 +53,7 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
 }
 
 struct Copier {
-    conversion: Arc<Conversion>,
+    engine: Arc<Engine>,
     file: DirectFile,
     hold: Hold,
 }
@@ -106,7 +99,7 @@ impl Copier {
     /// commits one.
     fn snapshot(&self, note: &Note) -> Result<Snapshot, BoxError> {
         let (request, answer) = mpsc::channel();
-        *lock(&self.conversion.engine.local.legacy.wants_snapshot) = Some(request);
+        *lock(&self.engine.local.legacy.wants_snapshot) = Some(request);
         self.commit_and_continue(note)?;
         Ok(answer.recv_timeout(WAIT_MAX)??)
     }
@@ -130,7 +123,7 @@ impl Copier {
             if self.file.with(|it| it.written()) >= PAGES_MAX || compared % COMPARED_PAGES_MAX == 0 {
                 self.commit_and_continue(note)?;
                 let sent = self.file.with(|it| it.bytes());
-                *lock(&self.conversion.progress) = Some(format!("{} of {} MiB are sent", sent >> 20, bytes >> 20));
+                *lock(&self.engine.local.legacy.progress) = format!("{} of {} MiB are sent", sent >> 20, bytes >> 20);
             }
         }
         // Give the copy exactly the size of the old file.
@@ -155,14 +148,14 @@ impl Copier {
         self.file.end();
         // Take the write lock, and read only committed pages. `true` keeps a slow node from refusing the write.
         self.file.begin(Intent::WriteSettled, WAIT_MAX, true)?;
-        if self.conversion.engine.local.stage() != EngineStage::Converting || !self.hold.is_held() {
+        if self.engine.local.stage() != EngineStage::Converting || !self.hold.is_held() {
             return Err("another node has taken over the conversion".into());
         }
         Ok(())
     }
 
     fn commit(&self, kind: Kind, note: &Note) -> Result<(), PageError> {
-        let machine = self.conversion.engine.machine.clone();
+        let machine = self.engine.machine.clone();
         // The 1 is the number of callers whose writes the commit combines. The closure submits it to the Raft log, and
         // reports each failure as an unknown outcome.
         self.file.commit(kind, 1, note.encode(), move |command| async move {

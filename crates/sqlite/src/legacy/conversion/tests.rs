@@ -1,4 +1,6 @@
 //! Conversions on running nodes. A first command that is a statement gives a database the old engine.
+//!
+//! `old_write` stands for a node of release 0.1.8, which still sends statements.
 
 use std::fs;
 use std::path::Path;
@@ -8,14 +10,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use slimcluster::testing::TestCluster;
-use slimcluster::{Cluster, ClusterBuilder, ProblemKind, Raft, StateEvent, SubmitError};
+use slimcluster::{
+    Cluster, ClusterBuilder, Codec as _, MessagePack, Problem, ProblemKind, Raft, ShownProblem, StateEvent,
+};
 use slimcluster_harness::eventually;
 use slimcluster_pages::{CONVERTED_FILE, Intent, Kind, PageError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::start::topic;
 use crate::legacy::statements::WAL;
-use crate::machine::{Body, EngineStage, Note, Write};
+use crate::machine::{Body, Done, EngineStage, Note, Write};
 use crate::readers::Source;
 use crate::sql::results::Limit;
 use crate::{Command, Database, Error, SqlError, Statement, Transaction};
@@ -48,22 +53,44 @@ impl Command for Add {
     }
 }
 
-async fn old_cluster() -> TestCluster<Database> {
+fn statement(sql: &str) -> Body {
+    Body::Statements(vec![Statement::new(sql, ()).unwrap()])
+}
+
+fn typed(add: &Add) -> Body {
+    Body::Typed { name: Add::NAME.to_owned(), version: 1, bytes: MessagePack.encode(add).unwrap() }
+}
+
+async fn old_write(db: &Database, body: Body) {
+    if let Done::OtherEngine = db.machine.submit_within(HANG, Write::Sql(body.clone())).await.unwrap().unwrap() {
+        db.within(HANG).write(body).await.unwrap();
+    }
+}
+
+async fn wait_for_problem(node: &Cluster, kind: ProblemKind, text: &str) {
+    let has = async || node.status().problems.iter().any(|it| it.kind == kind && it.text.contains(text));
+    eventually(HANG, text, has).await;
+}
+
+/// The conversion waits as long as the returned problem is shown.
+async fn old_cluster() -> (TestCluster<Database>, ShownProblem) {
     let settings = |_, node: ClusterBuilder| node.consensus(Raft::nodes(3).snapshot_after(256 << 10));
     let attach = |node: Cluster| async move { Ok(Database::builder("old").command::<Add>().attach(&node).await?) };
     let cluster = TestCluster::start_with(3, settings, attach).await.unwrap();
-    let create = Statement::new("CREATE TABLE t (a UNIQUE, b)", ()).unwrap();
-    cluster[0].machine.submit_within(HANG, Write::Sql(Body::Statements(vec![create]))).await.unwrap().unwrap();
-    let fill = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?)
-                INSERT INTO t SELECT random(), randomblob(3000) FROM c";
-    cluster[1].within(HANG).execute(fill, [ROWS]).await.unwrap();
+    let objection = cluster.node(0).show_problem(Problem::new(ProblemKind::SlowStatement, "not yet"));
+    wait_for_problem(cluster.node(0), ProblemKind::SlowStatement, "not yet").await;
+    old_write(&cluster[0], statement("CREATE TABLE t (a UNIQUE, b)")).await;
+    let fill = format!(
+        "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT {ROWS})
+         INSERT INTO t SELECT random(), randomblob(3000) FROM c"
+    );
+    old_write(&cluster[1], statement(&fill)).await;
     assert_all_have(&cluster, EngineStage::Statements, ROWS).await;
-    // On a slow machine, that write shows as a problem until the next look. No conversion begins beside a problem.
-    let is_over = |status: &slimcluster::Status| status.problems.iter().all(|it| it.kind != ProblemKind::SlowStatement);
-    for node in cluster.nodes() {
-        timeout(HANG, node.watch_status().wait_for(is_over)).await.unwrap();
-    }
-    cluster
+    (cluster, objection)
+}
+
+async fn begin_conversion(db: &Database) {
+    db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
 }
 
 async fn reach(db: &Database, stage: EngineStage) {
@@ -79,18 +106,23 @@ async fn assert_all_have(cluster: &TestCluster<Database>, stage: EngineStage, ro
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_queries_streams_and_events_go_on_through_a_conversion() {
-    let cluster = old_cluster().await;
-    assert!(cluster[0].file().await.unwrap_err().to_string().contains("slimcluster convert old"));
+async fn old_writes_queries_streams_and_events_go_on_through_a_conversion() {
+    let (cluster, objection) = old_cluster().await;
     let mut events = cluster[2].subscribe::<Added>().await.unwrap();
     let (mut clients, is_done) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
     for db in cluster.iter() {
         let db = db.clone();
         let is_done = Arc::clone(&is_done);
         clients.spawn(async move {
-            let mut count = 0;
+            let (mut count, mut old_writes_left) = (0, 3);
             while !is_done.load(SeqCst) {
-                db.submit(Add::Row).await.unwrap();
+                // An old node pauses its writes near the end of the conversion.
+                if old_writes_left > 0 {
+                    old_writes_left -= i32::from(db.engine.local.stage() >= EngineStage::Converting);
+                    old_write(&db, typed(&Add::Row)).await;
+                } else {
+                    db.within(HANG).submit(Add::Row).await.unwrap();
+                }
                 count += 1;
                 let mut last = db.local().stream::<i64>("SELECT max(rowid) FROM t", ()).await.unwrap();
                 assert!(last.next().await.unwrap().unwrap() >= ROWS + count);
@@ -98,8 +130,8 @@ async fn writes_queries_streams_and_events_go_on_through_a_conversion() {
             count
         });
     }
-    timeout(HANG, cluster[1].convert()).await.unwrap().unwrap();
-    cluster[0].submit(Add::Row).await.unwrap();
+    drop(objection);
+    cluster[0].within(HANG).submit(Add::Row).await.unwrap();
     is_done.store(true, SeqCst);
     let rows = ROWS + 1 + clients.join_all().await.iter().sum::<i64>();
     assert_all_have(&cluster, EngineStage::Pages, rows).await;
@@ -112,10 +144,10 @@ async fn writes_queries_streams_and_events_go_on_through_a_conversion() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversion_outlasts_crashes_and_a_wiped_disk() {
-    let mut cluster = old_cluster().await;
-    cluster[0].conversion.ensure_started().await.unwrap();
+    let (mut cluster, _objection) = old_cluster().await;
+    begin_conversion(&cluster[0]).await;
     for round in 0..3 {
-        cluster[round].within(HANG).submit(Add::Row).await.unwrap();
+        old_write(&cluster[round], typed(&Add::Row)).await;
         if round == 1 {
             cluster.wipe(2).await.unwrap();
         }
@@ -132,12 +164,12 @@ async fn a_conversion_outlasts_crashes_and_a_wiped_disk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_lacks_a_write_is_refused() {
-    let cluster = old_cluster().await;
+    let (cluster, _objection) = old_cluster().await;
     let db = &cluster[0];
-    let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
+    let turn = db.cluster().lock(topic(&db.engine)).acquire().await.unwrap();
     let after = db.engine.read(HANG, |view| view.bookmark()).await.unwrap().index().0;
-    db.conversion.ensure_started().await.unwrap();
-    db.submit(Add::Row).await.unwrap();
+    begin_conversion(db).await;
+    old_write(db, typed(&Add::Row)).await;
     let (file, machine) = (db.engine.attached.open(), db.machine.clone());
     file.begin(Intent::Write, HANG, true).unwrap();
     let refused = file.commit(Kind::Import, 1, Note::Converted { after }.encode(), move |command| async move {
@@ -151,45 +183,39 @@ async fn a_copy_that_lacks_a_write_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_converts_by_itself_after_a_day() {
-    let mut cluster = old_cluster().await;
-    cluster.advance(Duration::from_secs(23 * 3_600)).await.unwrap();
-    // Each node notes the new time after it has decided.
-    for db in cluster.iter() {
-        let path = db.engine.local.main_file().with_file_name("upgraded.note");
-        let noted = || serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok();
-        let is_new = |[_, seen]: [u64; 2]| seen + 3_600_000_000 >= db.machine.cluster().wall_time().0;
-        eventually(HANG, "a new note", async || noted().is_some_and(is_new)).await;
-    }
-    assert_all_have(&cluster, EngineStage::Statements, ROWS).await;
-    cluster.advance(Duration::from_secs(25 * 3_600)).await.unwrap();
+async fn a_write_fails_with_the_objection_and_changes_nothing() {
+    let (cluster, objection) = old_cluster().await;
+    wait_for_problem(cluster.node(1), ProblemKind::NotConverted, "not yet").await;
+    let refusal = cluster[1].submit(Add::Row).await.unwrap_err();
+    assert!(matches!(&refusal, Error::Unavailable(reason) if reason.contains("not yet")), "{refusal}");
+    drop(objection);
     assert_all_have(&cluster, EngineStage::Pages, ROWS).await;
+    let is_over = async || cluster.node(1).status().problems.iter().all(|it| it.kind != ProblemKind::NotConverted);
+    eventually(HANG, "the end of the problem", is_over).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_that_differ_are_reported_and_not_converted() {
-    let cluster = old_cluster().await;
-    cluster[0].submit(Add::Difference).await.unwrap();
-    let differs =
-        |status: &slimcluster::Status| status.problems.iter().any(|it| it.kind == ProblemKind::ReplicasDiffer);
+    let (cluster, objection) = old_cluster().await;
+    old_write(&cluster[0], typed(&Add::Difference)).await;
     for node in cluster.nodes() {
-        timeout(HANG, node.watch_status().wait_for(differs)).await.unwrap();
+        wait_for_problem(node, ProblemKind::ReplicasDiffer, "no other node").await;
     }
-    let refusal = cluster[0].convert().await.unwrap_err().to_string();
-    assert!(refusal.contains("\"old\" differs") && refusal.contains("no other node"), "{refusal}");
+    drop(objection);
+    wait_for_problem(cluster.node(1), ProblemKind::NotConverted, "\"old\" differs").await;
 }
 
 /// Node 2 stops in the middle of a conversion, and loses files. `harm` also gets its main file from before a write.
 async fn assert_repaired_after(harm: impl FnOnce(&Path, Vec<u8>)) {
-    let mut cluster = old_cluster().await;
+    let (mut cluster, _objection) = old_cluster().await;
     let db = cluster[0].within(HANG);
-    let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
+    let turn = db.cluster().lock(topic(&db.engine)).acquire().await.unwrap();
     let main = cluster[2].engine.local.main_file();
     cluster.crash(2).await.unwrap();
     let earlier = fs::read(&main).unwrap();
     cluster.restart(2).await.unwrap();
-    db.submit(Add::Row).await.unwrap();
-    db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
+    old_write(&db, typed(&Add::Row)).await;
+    begin_conversion(&db).await;
     assert_all_have(&cluster, EngineStage::Converting, ROWS + 1).await;
     cluster.crash(2).await.unwrap();
     harm(&main, earlier);
@@ -216,11 +242,11 @@ async fn a_deleted_copy_is_not_taken_for_a_finished_conversion() {
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(windows, ignore = "LEFT OUT: needs Unix, to delete a file that SQLite reads")]
 async fn a_query_that_is_overtaken_by_the_conversion_sees_all_rows() {
-    let cluster = old_cluster().await;
+    let (cluster, _objection) = old_cluster().await;
     let db = &cluster[0];
-    let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
-    db.conversion.ensure_started().await.unwrap();
-    db.submit(Add::Row).await.unwrap();
+    let turn = db.cluster().lock(topic(&db.engine)).acquire().await.unwrap();
+    begin_conversion(db).await;
+    old_write(db, typed(&Add::Row)).await;
     let gate = Arc::new(Barrier::new(4));
     let mut queries = JoinSet::new();
     for db in cluster.iter() {
@@ -244,57 +270,18 @@ async fn a_query_that_is_overtaken_by_the_conversion_sees_all_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_has_missed_the_conversion_calls_no_refused_write_applied() {
-    let mut cluster = old_cluster().await;
+async fn a_write_of_a_node_that_has_missed_the_conversion_is_applied_once() {
+    let (mut cluster, _objection) = old_cluster().await;
     let leader = cluster.ready().await.unwrap();
     let (db, behind) = (cluster[leader].within(HANG), (leader + 1) % 3);
     cluster.cut(behind).unwrap();
-    db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
+    begin_conversion(&db).await;
     reach(&db, EngineStage::Pages).await;
     // The log moves on, so the node needs an image.
     for _ in 0..60 {
         db.execute("UPDATE t SET b = randomblob(900000) WHERE rowid = 1", ()).await.unwrap();
     }
     cluster.heal();
-    let result = cluster[behind].within(HANG).submit(Add::Row).await;
-    assert!(matches!(result, Ok(()) | Err(Error::Submit(SubmitError::Forgotten { .. }))), "{result:?}");
-    assert_all_have(&cluster, EngineStage::Pages, ROWS + i64::from(result.is_ok())).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_lacks_a_migration_is_imported_only_after_the_conversion() {
-    const TABLE: &str = "CREATE TABLE t (a)";
-    let starts = AtomicU64::new(0);
-    let attach = move |node: Cluster| {
-        let mut builder = Database::builder("old");
-        if starts.fetch_add(1, SeqCst) > 0 {
-            builder = builder.migration(1, TABLE).migration(2, "UPDATE t SET a = a * 2");
-        }
-        async move { Ok(builder.attach(&node).await?) }
-    };
-    let mut cluster = TestCluster::start(1, attach).await.unwrap();
-    let first = Write::Sql(Body::Statements(vec![Statement::new("DROP TABLE IF EXISTS t", ()).unwrap()]));
-    cluster[0].machine.submit_within(HANG, first).await.unwrap().unwrap();
-    cluster.restart(0).await.unwrap();
-    let db = &cluster[0];
-    db.migrated().await.unwrap();
-
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("old.db");
-    let file = rusqlite::Connection::open(&path).unwrap();
-    file.execute_batch(&format!("{TABLE}; INSERT INTO t VALUES (4)")).unwrap();
-    for (count, reason) in [(0, "whether migration 2 has run"), (1, "convert the database")] {
-        file.pragma_update(None, "user_version", count).unwrap();
-        let error = db.import(&path, |_| ()).await.unwrap_err().to_string();
-        assert!(error.contains(reason), "{error}");
-    }
-    file.pragma_update(None, "user_version", 2).unwrap();
-    db.import(&path, |_| ()).await.unwrap();
-    assert_eq!(db.query_one("SELECT a FROM t", ()).await, Ok(4));
-
-    db.execute("DELETE FROM t", ()).await.unwrap();
-    timeout(HANG, db.convert()).await.unwrap().unwrap();
-    file.pragma_update(None, "user_version", 1).unwrap();
-    db.import(&path, |_| ()).await.unwrap();
-    assert_eq!(db.query_one("SELECT a FROM t", ()).await, Ok(8));
+    cluster[behind].within(HANG).submit(Add::Row).await.unwrap();
+    assert_all_have(&cluster, EngineStage::Pages, ROWS + 1).await;
 }

@@ -1,5 +1,5 @@
 //! The statement engine of release 0.1.2: statement-based replication, in which every node runs the SQL in the log.
-//! It replays old entries, and serves a database until its conversion to the page engine. **No change here may alter
+//! It replays old entries, and serves queries until its conversion to the page engine. **No change here may alter
 //! what a write does:** old and new nodes would then get different rows.
 //!
 //! Every node runs the same SQL, so the SQL must be deterministic:
@@ -19,7 +19,7 @@
 //! copied to another node or into a backup (as an *image*).
 //!
 //! Reading order: `replica`, `batch`, `apply`, `execution`, `changes`, `writer`, `connection`, `rules`, `functions`,
-//! `leaks`, `files`, `vfs` (has unsafe code), `import`.
+//! `leaks`, `files`, `vfs` (has unsafe code).
 
 mod apply;
 mod batch;
@@ -28,7 +28,6 @@ mod connection;
 mod execution;
 mod files;
 mod functions;
-mod import;
 mod leaks;
 mod replica;
 mod rules;
@@ -39,7 +38,6 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use apply::IMPORT_RUNS;
 pub(crate) use connection::{bookmark, connect};
 pub(crate) use files::{SHARED_MEMORY, WAL};
 pub(crate) use replica::{Replica, Snapshot};

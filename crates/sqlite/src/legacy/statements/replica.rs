@@ -72,7 +72,7 @@ impl Replica {
         // import.
         self.writer.renew_if_stale()?;
         if self.writer.import.is_some() {
-            return Ok(Err(super::IMPORT_RUNS));
+            return Ok(Err(super::apply::IMPORT_RUNS));
         }
         if self.files.has_image() {
             return Ok(Err("a backup or another node reads the database"));

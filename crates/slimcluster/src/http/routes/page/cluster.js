@@ -34,7 +34,7 @@ function showCluster({ now, nodes, events, locks }) {
   // A node that came back with an empty disk is a learner, but its former self is still a voter.
   const votes = name => alive.some(member => member.name === name && own.voter_ids.includes(member.id));
   const voting = own.voters.filter(votes).length;
-  // A leader of release 0.1.1 does not say how many voters may fail.
+  // Until a leader says how many voters may fail, the living ones are counted.
   const spare = own.tolerates ?? voting - Math.floor(voters / 2) - 1;
   const tolerates = spare > 0 ? `tolerates ${spare} failure${spare > 1 ? 's' : ''}` : 'tolerates no failure';
   const problems = showProblems(nodes);
@@ -136,8 +136,7 @@ function showNodes(own, nodes, commit) {
     show(address.firstChild, member.address);
     show(address.lastChild, [view?.node.zone && `zone ${view.node.zone}`, member.http && `HTTP ${member.http}`, member.ops && `operators ${member.ops}`].filter(Boolean).join(', '));
     show(build, member.build ?? '-');
-    // The first four releases all call themselves 0.1.0.
-    show(version, view?.version === '0.1.0' ? '≤ 0.1.3' : (view?.version ?? '-'));
+    show(version, view?.version ?? '-');
     [...actions.children].forEach((button, at) => { button.hidden = !isThere && !ACTIONS[at][3]; });
   });
 }

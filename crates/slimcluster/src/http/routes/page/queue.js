@@ -3,9 +3,8 @@
 const JOBS_WITHIN_MS = 10_000;
 /** The text of each button, its action, and the explanation. */
 const RETRY = ['Retry', 'retry', 'It becomes ready, with all its attempts.'];
-const NO_WAY_BACK = 'Afterwards, no node can go back to release 0.1.2.';
-const RUN_NOW = ['Run now', 'retry', `It becomes ready, and keeps its attempts. ${NO_WAY_BACK}`];
-const RELEASE = ['Release', 'release', `Its worker loses it. It becomes ready, and loses no attempt. ${NO_WAY_BACK}`];
+const RUN_NOW = ['Run now', 'retry', 'It becomes ready, and keeps its attempts.'];
+const RELEASE = ['Release', 'release', 'Its worker loses it. It becomes ready, and loses no attempt.'];
 const CANCEL = ['Delete', 'cancel', 'It is cancelled and deleted, also if it runs by now.'];
 const DELETE = ['Delete', 'delete', 'It is deleted permanently.'];
 /** The time that matters in each state, and its actions. */
@@ -186,7 +185,7 @@ function changeAll(verb, action, effect) {
 }
 
 $('retry-all').onclick = () => changeAll('Retry', 'retry-dead', 'They become ready, with all their attempts.');
-$('delete-all').onclick = () => changeAll('Delete', 'clear', `They are deleted permanently. ${NO_WAY_BACK}`);
+$('delete-all').onclick = () => changeAll('Delete', 'clear', 'They are deleted permanently.');
 $('previous-page').onclick = () => choose({ ...chosen, pages: chosen.pages.slice(0, -1) });
 $('find').onchange = () => choose({ ...chosen, pages: [] });
 $('pause').onclick = () => {

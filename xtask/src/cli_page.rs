@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::command_line::subcommands;
-use super::programs::{Programs, TOOL};
-use super::{Mode, Result};
+use crate::{Result, output_of};
 
+const TOOL: &str = "slimcluster";
 const PAGE: &str = "docs/reference/cli.md";
 const INTRODUCTION: &str = "\
 # The `slimcluster` CLI
 
-<!-- `cargo xtask interface programs --add` generates this page. Change the help in crates/cli or crates/options. -->
+<!-- `cargo xtask cli-page --write` generates this page. Change the help in crates/cli or crates/options. -->
 
 This page has the `--help` of every command. [Operate a cluster](../operate/operations.md) shows how to install the CLI,
 and how to use it.
@@ -25,18 +24,20 @@ Most commands call a running cluster, and take these options:
 const COMMON: &str = "Common options";
 const COLUMNS: usize = 100;
 
-/// Returns whether the page is up to date. [`Mode::Add`] rewrites it.
-pub fn compare(programs: &Programs, mode: Mode) -> Result<bool> {
+/// Returns whether the page is up to date. With `writes`, it is rewritten first.
+pub fn compare(writes: bool) -> Result<bool> {
+    // After `cargo test --workspace`, nothing is left to build.
+    let tool = crate::test_programs::build()?.into_iter().find(|it| !it.profile.test && it.target.name == TOOL);
     let mut helps = Vec::new();
-    collect(programs, TOOL, &mut helps)?;
+    collect(&tool.ok_or("the CLI was not built")?.executable, TOOL, &mut helps)?;
     let page = page(&helps)?;
     let path = Path::new(crate::ROOT).join(PAGE);
-    if mode == Mode::Add {
+    if writes {
         std::fs::write(&path, &page)?;
     }
     let is_current = std::fs::read_to_string(path).is_ok_and(|shown| shown == page);
     if !is_current {
-        eprintln!("{PAGE} differs from the help: run `cargo xtask interface programs --add`");
+        eprintln!("{PAGE} differs from the help: run `cargo xtask cli-page --write`");
     }
     Ok(is_current)
 }
@@ -46,11 +47,13 @@ struct Help {
     text: String,
 }
 
-fn collect(programs: &Programs, command: &str, helps: &mut Vec<Help>) -> Result<()> {
-    let text = programs.help(command)?;
-    let subcommands = subcommands(command, &text);
+fn collect(tool: &Path, command: &str, helps: &mut Vec<Help>) -> Result<()> {
+    let text = output_of(slimcluster_harness::command(tool).args(command.split(' ').skip(1)).arg("--help"))?;
+    let listed = text.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let subcommands: Vec<_> = names.filter(|name| !["", "help"].contains(name)).map(str::to_owned).collect();
     helps.push(Help { command: command.to_owned(), text });
-    subcommands.iter().try_for_each(|subcommand| collect(programs, subcommand, helps))
+    subcommands.iter().try_for_each(|name| collect(tool, &format!("{command} {name}"), helps))
 }
 
 fn page(helps: &[Help]) -> Result<String> {
