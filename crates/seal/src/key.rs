@@ -98,7 +98,7 @@ impl Key {
 
     /// An API token. It reveals neither the key nor the token of another scope.
     pub fn token(&self, scope: Scope) -> String {
-        hex::encode(&self.tokens[scope as usize])
+        hex::encode(self.tokens[scope as usize])
     }
 }
 

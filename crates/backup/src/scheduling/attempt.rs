@@ -126,7 +126,7 @@ impl BackupSource for Attempt<'_> {
         // Read the last exported entry, for its date. The read begins after the given index, and a limit of 0 bytes
         // gives the smallest possible result.
         let last =
-            slimcluster::internal::committed_log(&cluster, export.index.prev(), 0).await.map_err(BackupError::local)?;
+            slimcluster::internal::committed_log(cluster, export.index.prev(), 0).await.map_err(BackupError::local)?;
         // A node with a full disk compacts that entry at once. The current time then replaces its date.
         let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));
         let (index, chain) = (export.index.0, export.chain);

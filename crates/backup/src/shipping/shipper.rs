@@ -123,7 +123,7 @@ impl<'a> Shipper<'a> {
         // `Claimed` is the least access that allows writing to the target.
         while self.context.has_access(Access::Claimed) && hold.is_held() {
             let round_began_at = Instant::now();
-            let Some(log) = slimcluster::internal::committed_log(&cluster, Index(tail.last), PART_BYTES)
+            let Some(log) = slimcluster::internal::committed_log(cluster, Index(tail.last), PART_BYTES)
                 .await
                 .map_err(BackupError::local)?
             else {

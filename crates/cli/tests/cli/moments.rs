@@ -197,7 +197,7 @@ async fn a_dead_place_shows_in_health_and_holds_no_log() {
     let [place, away] = ["place", "away"].map(|name| data.path().join(name));
     fs::rename(&place, &away).unwrap();
     let unshipped = cluster.status().commit_index;
-    while slimcluster::internal::committed_log(&cluster, unshipped, 0).await.unwrap().is_some() {
+    while slimcluster::internal::committed_log(cluster, unshipped, 0).await.unwrap().is_some() {
         cluster.kv().put("large", vec![0; 512 << 10]).await.unwrap();
     }
     let in_gap = SystemTime::now();

@@ -99,10 +99,10 @@ impl ElasticCache for SharedCache {
 fn cache_of_process(cluster: &Cluster) -> Arc<SharedCache> {
     static CACHE: Mutex<Weak<SharedCache>> = Mutex::new(Weak::new());
     let mut known = lock(&CACHE);
-    let bytes = || usize::try_from(slimcluster::internal::sql_cache_bytes(&cluster)).unwrap_or(usize::MAX);
+    let bytes = || usize::try_from(slimcluster::internal::sql_cache_bytes(cluster)).unwrap_or(usize::MAX);
     let cache = known.upgrade().unwrap_or_else(|| Arc::new(SharedCache(BlockCache::new(bytes()))));
     *known = Arc::downgrade(&cache);
     // Each node of the process may shrink the cache. The first one has set its size.
-    slimcluster::internal::add_cache(&cluster, &(Arc::clone(&cache) as _));
+    slimcluster::internal::add_cache(cluster, &(Arc::clone(&cache) as _));
     cache
 }

@@ -1,9 +1,6 @@
 //! The state that all handles of the key-value store on one node share.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-use tokio::time::Instant;
 
 use super::watchers::Watchers;
 
