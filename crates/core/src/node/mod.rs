@@ -1,7 +1,7 @@
 //! A node is one process of the cluster. It has the links, the members and the bootstrap, and it hosts a `Group`, which
 //! has the Raft log.
 //!
-//! A [`Node`] is a value: the driver or the simulator feeds it [`io::Input`] and drains [`io::Output`]. The fields of
+//! A [`Node`] is a value: the driver or the simulator feeds it an `Input`, and drains each `Output`. The fields of
 //! `Node` and `Group` are private to their modules. Their parts are values, too, and get what they need as arguments.
 //! The node passes the results of one part to the others:
 //!

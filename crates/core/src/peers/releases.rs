@@ -11,7 +11,7 @@ use crate::sorted::VecSet;
 const PEERS_MAX: usize = 1_024;
 
 pub(crate) const UPGRADE_REMEDY: &str =
-    "upgrade release by release, or stop all nodes and start all of them with the new build";
+    "upgrade release by release; or, if they have data directories, stop all nodes and start all with the new build";
 
 /// The peers whose last greeting was refused because of their release.
 #[derive(Debug, Default)]

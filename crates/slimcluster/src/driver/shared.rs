@@ -314,13 +314,16 @@ impl Shared {
             .unwrap_or_else(|| "its status says why".to_owned())
     }
 
-    /// The names of these nodes. A node that is not a member any more is named by its id.
+    /// The names of these nodes. A node that is neither a member nor in the configuration is named by its id.
     pub fn names_of(&self, nodes: &[NodeId]) -> Vec<String> {
-        let members = Arc::clone(&self.view.load().members);
-        let name = |node: &NodeId| match members.iter().find(|member| member.id == *node) {
+        let view = self.view.load();
+        let name = |node: &NodeId| match view.members.iter().find(|member| member.id == *node) {
             Some(member) if member.state == MemberState::Dead => format!("{} (dead or lost its disk)", member.name),
             Some(member) => member.name.clone(),
-            None => format!("a lost node ({node})"),
+            None => match view.configuration.get(*node) {
+                Some(known) => format!("{} (dead or lost its disk)", known.name),
+                None => format!("a lost node ({node})"),
+            },
         };
         nodes.iter().map(name).collect()
     }

@@ -208,7 +208,8 @@ pub fn keys_in(file: &Path) -> Result<Keyring, String> {
 /// The text of a file, which editors of Windows may have saved as UTF-16.
 pub fn text_in(file: &Path) -> Result<String, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+    // A line end that a shell has appended to UTF-16 is half a character.
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.trim_end_matches(char::REPLACEMENT_CHARACTER).to_owned())
 }
 
 fn parsed<T: FromStr>(text: &str, remedy: &str) -> Result<T, String> {
@@ -218,6 +219,13 @@ fn parsed<T: FromStr>(text: &str, remedy: &str) -> Result<T, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_in_utf_16_may_end_with_the_line_end_of_a_shell() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, b"\xff\xfea\0b\0\n").unwrap();
+        assert_eq!(text_in(file.path()).unwrap(), "ab");
+    }
 
     /// The value as env files, secrets and templates deliver it.
     fn forms(value: &str) -> [String; 7] {

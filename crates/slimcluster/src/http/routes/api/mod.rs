@@ -34,8 +34,7 @@ impl Cluster {
     /// Like [`Cluster::api_router`], with the further routes in `more`. They get the same access rules.
     ///
     /// `openapi` is a JSON object that describes them. Its `paths` and `components` are added to those of
-    /// `/v1/openapi.json`. The extractors in [`input`](crate::http::input) make the routes refuse requests like the
-    /// others.
+    /// `/v1/openapi.json`.
     ///
     /// # Panics
     /// If `more` has a route of [`Cluster::api_router`], or `openapi` is no JSON.
