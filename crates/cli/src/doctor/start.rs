@@ -1,8 +1,8 @@
 //! Runs the checks of `slimcluster doctor`. Their core is a dry run (a *rehearsal*) of an agent's start: it reads the
 //! settings, binds the ports and resolves the seeds, but joins no cluster.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
@@ -33,7 +33,9 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
     // An ephemeral node keeps its state in memory, so its disk does not matter.
     let mut ephemeral = given.get_raw("ephemeral").into_iter().flatten();
     let has_disk = !ephemeral.any(|text| settings::flag(&text.to_string_lossy()) == Ok(true));
-    let directory = if has_disk { given.get_one::<std::ffi::OsString>("data").map(PathBuf::from) } else { None };
+    let typed = if has_disk { given.get_one::<OsString>("data") } else { None };
+    // Read the path as a node does, which expands `~` and drops quotes. A refused one is a finding already.
+    let directory = typed.and_then(|typed| settings::path(typed).ok());
     if let Some(directory) = &directory {
         // Without `--cluster`, the ids come from a placeholder, so accept the data of any cluster.
         report.add("data", data::examine(directory, if given.contains_id("cluster") { &cluster_ids } else { &[] }));

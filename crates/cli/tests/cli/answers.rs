@@ -201,6 +201,19 @@ fn the_doctor_takes_the_options_of_a_node_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn the_doctor_examines_the_directory_that_a_node_would_open() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().display();
+    for typed in [format!("{path}"), format!("\"{path}\""), format!("{path}\r")] {
+        let options = ["--port", "0", "--http", "127.0.0.1:0", "--url", "127.0.0.1:1", "--data", &typed];
+        let output = slimcluster(&[&["doctor", "--json"], &options[..]].concat());
+        let findings: Vec<Value> = serde_json::from_slice(&output.stdout).expect("JSON");
+        let is_refused = findings.iter().any(|found| found["check"] == "data" && found["ok"] == false);
+        assert!(is_refused, "{typed:?} is a file: {findings:?}");
+    }
+}
+
+#[test]
 fn only_the_header_of_a_node_proves_that_nothing_was_applied() {
     for (status, header, code) in [(503, "slimcluster-outcome: not-applied\r\n", 1), (503, "", 3), (520, "", 3)] {
         let url = serve_once(format!("HTTP/1.1 {status} Sorry\r\n{header}\r\nupstream connect error"));
