@@ -13,6 +13,7 @@ pub use crate::driver::rehearse;
 pub use crate::http::input::{Content, Invalid, LongWait, NoParameters, Parameters, whole_number};
 pub use crate::memory::ElasticCache;
 pub use crate::services::LimitWarning;
+pub use crate::services::tasks::{PushedJobs, UnfinishedJob, schedule_jobs};
 pub use crate::settings::values::{keys, keys_in, memory};
 pub use crate::storage::restore::StagedRestore;
 #[cfg(feature = "contract")]

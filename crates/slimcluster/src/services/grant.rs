@@ -28,6 +28,8 @@ pub(super) struct Grant {
     shared: Arc<SharedGrant>,
     /// Set if this handle stands for a child lease, and not for the whole grant.
     part: Option<Arc<Part>>,
+    /// Whether a wait for the end has a timer for the deadline. See [`Grant::without_timer`].
+    has_timer: bool,
 }
 
 /// A child lease, such as one job of a worker. It has its own fencing token, and may end before its parent.
@@ -87,12 +89,19 @@ impl Grant {
     pub fn new(token: Index, fence: Fence, clock: Clock, until: Instant) -> Self {
         let until = AtomicU64::new(until.as_micros());
         let stage = watch::Sender::new(GrantStage::Held);
-        Grant { shared: Arc::new(SharedGrant { token, fence, clock, until, stage }), part: None }
+        Grant { shared: Arc::new(SharedGrant { token, fence, clock, until, stage }), part: None, has_timer: true }
     }
 
     pub fn part(&self, token: Index) -> Self {
         let part = Part { token, has_ended: AtomicBool::new(false), ended: Notify::new(), parent: self.part.clone() };
-        Grant { shared: Arc::clone(&self.shared), part: Some(Arc::new(part)) }
+        Grant { shared: Arc::clone(&self.shared), part: Some(Arc::new(part)), has_timer: self.has_timer }
+    }
+
+    /// Returns a handle whose waits end only when the event loop ends the grant. The usual timer fires several times a
+    /// second, which is too costly for thousands of idle waiters. This handle may only cover work that is harmless
+    /// after the deadline, such as a sleep or a fenced write.
+    pub fn without_timer(&self) -> Self {
+        Grant { has_timer: false, ..self.clone() }
     }
 
     pub fn fence(&self) -> &Fence {
@@ -190,13 +199,20 @@ impl Grant {
         let mut stage = self.shared.stage.subscribe();
         while let Some(remaining) = self.remaining() {
             // `end` may come before the deadline, and the deadline may have been extended meanwhile.
-            let _ = timeout(remaining, stage.wait_for(|stage| *stage == GrantStage::Ended)).await;
+            let ended = stage.wait_for(|stage| *stage == GrantStage::Ended);
+            if self.has_timer {
+                let _ = timeout(remaining, ended).await;
+            } else {
+                let _ = ended.await;
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use slimcluster_core::Term;
 
     use super::*;
@@ -207,5 +223,18 @@ mod tests {
         let grant = Grant::new(Index(7), Fence::Leader(Term(1)), clock, clock.now() + Duration::from_secs(60));
         assert!(grant.extend(clock.now()) && !grant.is_held());
         assert!(!grant.extend(clock.now() + Duration::from_secs(60)) && !grant.is_held());
+    }
+
+    /// This test has no runtime, so a timer would panic.
+    #[test]
+    fn a_wait_without_a_timer_ends_with_the_grant() {
+        let clock = Clock::start();
+        let grant = Grant::new(Index(7), Fence::Leader(Term(1)), clock, clock.now() + Duration::from_secs(3_600));
+        let idle = grant.without_timer();
+        let mut lost = Box::pin(idle.lost());
+        let mut cx = Context::from_waker(Waker::noop());
+        assert!(lost.as_mut().poll(&mut cx).is_pending());
+        grant.end();
+        assert!(lost.as_mut().poll(&mut cx).is_ready());
     }
 }

@@ -63,7 +63,7 @@ impl<T> TestCluster<T> {
 }
 
 fn have_tasks_begun(nodes: &[Cluster]) -> bool {
-    let tasks: Vec<_> = nodes.iter().flat_map(Cluster::tasks).collect();
+    let tasks: Vec<_> = nodes.iter().flat_map(Cluster::all_tasks).collect();
     // A task counts as begun if it has left the stage `Waits` on at least one node.
     let has_begun = |name| tasks.iter().any(|(other, progress)| other == name && progress.stage != TaskStage::Waits);
     // A schedule must also have stored its start time, and no shard may still be moving.

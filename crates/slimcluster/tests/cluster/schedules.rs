@@ -7,6 +7,8 @@ use axum::body::{Body, to_bytes};
 use axum::extract::ConnectInfo;
 use http::Request;
 use serde_json::Value;
+use slimcluster::discovery::BoxFuture;
+use slimcluster::internal::{PushedJobs, UnfinishedJob, schedule_jobs};
 use slimcluster::{Cluster, MemoryNetwork, TaskError};
 use slimcluster_harness::eventually;
 use tower::ServiceExt as _;
@@ -130,6 +132,30 @@ async fn a_schedule_that_the_leader_lacks_is_late_until_it_runs() {
     follower.transfer_leadership(follower.node_name()).await.unwrap();
     eventually(LONG, "a schedule on time", async || task.overdue().is_zero()).await;
     assert!(follower.metrics().to_string().contains("slimcluster_task_overdue_seconds{task=\"report\"} 0\n"));
+}
+
+/// The job of a queue that has been ready since this time.
+#[derive(Debug)]
+struct ReadyJob(SystemTime);
+
+impl PushedJobs for ReadyJob {
+    fn unfinished(&self) -> Option<UnfinishedJob> {
+        Some(UnfinishedJob { ready_since: Some(self.0), reason: "its job 7 waits".to_owned() })
+    }
+
+    fn obstacle(&self, _: SystemTime) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_waits_makes_its_schedule_late_in_the_status() {
+    let cluster = alone(&MemoryNetwork::new()).require_token(false).start().await.unwrap();
+    let job = std::sync::Arc::new(ReadyJob(SystemTime::now() - DAY));
+    schedule_jobs(&cluster, "report", &daily(&cluster), SystemTime::now(), job, |_| Box::pin(async { Ok(()) }))
+        .unwrap();
+    let task = late_because(&cluster, "its job 7 waits").await;
+    assert!(task["schedule"]["late"]["seconds"].as_u64().unwrap() >= DAY.as_secs(), "{task}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

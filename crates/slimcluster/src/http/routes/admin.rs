@@ -167,7 +167,7 @@ async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
 /// Asks for a run of a schedule. The request is durable, so it outlasts a change of the leader.
 async fn run(cluster: &Cluster, name: &str) -> Response {
     // A task is a schedule if it has due times.
-    if !cluster.tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
+    if !cluster.all_tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
         let text = format!(
             "{} is no schedule of this node: check the name in `slimcluster tasks`, or ask a node that has it",
             Excerpt(name)

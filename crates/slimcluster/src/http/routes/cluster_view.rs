@@ -219,7 +219,7 @@ impl ClusterView {
             tolerates: status.tolerates,
             critical_zones: status.critical_zones,
             drained: cluster.shared().is_drained(),
-            tasks: cluster.tasks().map(|(name, progress)| TaskView::of(cluster, &name, progress)).collect(),
+            tasks: cluster.all_tasks().map(|(name, progress)| TaskView::of(cluster, &name, progress)).collect(),
             leader_seconds: status.leader.as_ref().map(|leader| leader.since.elapsed().unwrap_or_default().as_secs()),
             leader: status.leader.map(|leader| leader.name),
             voters: status.voters,

@@ -172,7 +172,8 @@ impl Cluster {
     pub(crate) fn have_shards_settled(&self) -> bool {
         self.services().shards.all().into_iter().all(|table| {
             let own = table.count_own();
-            let have_begun = self.tasks().all(|(name, progress)| *name != table.name || progress.runs_begun() == own);
+            let have_begun =
+                self.all_tasks().all(|(name, progress)| *name != table.name || progress.runs_begun() == own);
             let shards = Shards { cluster: self.clone(), table };
             have_begun && shards.readiness(&shards.table.known().owners).is_some()
         })

@@ -9,6 +9,7 @@ use std::time::Duration;
 use slimcluster_core::WallTime;
 
 use super::runner::Runner;
+use super::schedule::wall_time;
 use super::state::{Progress, TaskStage};
 use super::task::Task;
 use crate::cluster::Cluster;
@@ -49,8 +50,10 @@ impl Cluster {
         (overdue >= LATE_AFTER).then(|| Late { overdue, reason: self.why_late(name, progress) })
     }
 
+    /// The time from which the schedule is overdue: its first due time without a run, or the start of its job's wait.
     fn first_open(&self, name: &str, progress: &Progress) -> Option<WallTime> {
-        self.noted_schedule(name).first_open(progress.times.as_deref()?, self.time().wall())
+        let due = self.noted_schedule(name).first_open(progress.times.as_deref()?, self.time().wall());
+        due.into_iter().chain(progress.job_ready_since()).min()
     }
 
     fn why_late(&self, name: &str, progress: &Progress) -> String {
@@ -64,6 +67,9 @@ impl Cluster {
         if progress.stage == TaskStage::Failed {
             return "it has failed, and waits for its retry".to_owned();
         }
+        if let Some(job) = progress.pushed_jobs.as_ref().and_then(|jobs| jobs.unfinished()) {
+            return job.reason;
+        }
         if leader.is_self {
             return "this leader has not begun it yet".to_owned();
         }
@@ -74,6 +80,12 @@ impl Cluster {
             }
             None => format!("the leader {leader} probably has no such job, or has it with other times"),
         }
+    }
+}
+
+impl Progress {
+    fn job_ready_since(&self) -> Option<WallTime> {
+        self.pushed_jobs.as_ref()?.unfinished()?.ready_since.map(wall_time)
     }
 }
 
@@ -95,12 +107,15 @@ impl Runner {
             cluster.time().sleep(LATE_AFTER).await;
             let progress = progress();
             if cluster.first_open(name, &progress) != open {
-                let began_on_time = !wait.is_zero();
+                let began_on_time = !wait.is_zero() && progress.job_ready_since().is_none();
                 has_warned &= !began_on_time;
             } else if !has_warned && let Some(Late { overdue, reason }) = cluster.lateness(name, &progress) {
                 has_warned = true;
                 let seconds = overdue.as_secs();
                 log!(WARN, node = cluster.node_name(), "the schedule {name:?} is {seconds} s late: {reason}");
+            } else if has_warned && progress.pushed_jobs.is_some() {
+                // A paused queue makes all its schedules late, and they have nothing new to say.
+                cluster.time().sleep(POLL_INTERVAL).await;
             }
         }
     }

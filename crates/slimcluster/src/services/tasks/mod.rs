@@ -5,18 +5,22 @@
 //!   each task.
 //! * `schedule` is a leader task that keeps its due times in keys; `cron` reads its expression. `lateness` tells
 //!   on every node whether a schedule is overdue, and why.
+//! * `alarm` wakes the waiting schedules. `pushed_jobs` lets a queue extend the run of a schedule to its job.
 
+mod alarm;
 mod cron;
 mod lateness;
 mod on_loop;
+mod pushed_jobs;
 mod runner;
 mod schedule;
 mod state;
 mod task;
 
 pub(super) use on_loop::{on_request, on_tenure};
+pub use pushed_jobs::{PushedJobs, UnfinishedJob};
 pub(super) use runner::{Runner, RunsAs, TaskFn};
-pub use schedule::Tick;
+pub use schedule::{Tick, schedule_jobs};
 #[cfg(feature = "http")]
 pub(crate) use state::Progress;
 pub(crate) use state::TaskStage;

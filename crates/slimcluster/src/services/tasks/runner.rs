@@ -41,13 +41,22 @@ pub(in crate::services) enum RunsAs {
     Owner(u32),
 }
 
+/// What happens to a leader task if its lease expires before the event loop has ended it.
+#[derive(Clone, Copy)]
+pub(super) enum AtExpiry {
+    /// A timer cancels the task.
+    Cancel,
+    /// The task has no timer, so it costs nothing while it waits. It must run its real work under its hold.
+    LeaveToTask,
+}
+
 impl Runner {
     pub(super) fn new(cluster: &Cluster, name: Arc<str>) -> Self {
         Runner { name, cluster: cluster.unowned() }
     }
 
     /// Runs the task once in each *tenure*: each period in which this node is the leader and may run leader tasks.
-    pub(super) async fn run_in_each_tenure(self, task: TaskFn<Hold>) {
+    pub(super) async fn run_in_each_tenure(self, at_expiry: AtExpiry, task: TaskFn<Hold>) {
         let mut tenures = self.cluster.services().tasks.tenure.subscribe();
         let mut last = None;
         loop {
@@ -57,8 +66,12 @@ impl Runner {
             let Ok(grant) = tenures.wait_for(is_new).await.map(|tenure| tenure.clone()) else { return };
             let Some(grant) = grant else { continue };
             last = Some(grant.token());
+            let covering = match at_expiry {
+                AtExpiry::Cancel => Hold::new(&self.cluster, grant.clone()),
+                AtExpiry::LeaveToTask => Hold::new(&self.cluster, grant.without_timer()),
+            };
             let hold = Hold::new(&self.cluster, grant);
-            self.run_during(RunsAs::Leader, &hold, &|| task(hold.clone())).await;
+            self.run_during(RunsAs::Leader, &covering, &|| task(hold.clone())).await;
         }
     }
 

@@ -13,14 +13,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
+use tokio::sync::Notify;
 use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span, debug_span};
 
+use super::alarm;
 use super::cron::CronTimes;
-use super::runner::TaskFn;
+use super::pushed_jobs::PushedJobs;
+use super::runner::{AtExpiry, TaskFn};
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
 use crate::base::spawn::boxed;
 use crate::cluster::Cluster;
+use crate::discovery::BoxFuture;
 use crate::error::BoxError;
 use crate::log;
 use crate::services::hold::Hold;
@@ -100,7 +104,7 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.spawn_schedule(name.into(), cron, None, Arc::new(move |tick| Box::pin(task(tick))))
+        self.spawn_schedule(name.into(), cron, None, None, Arc::new(move |tick| Box::pin(task(tick))))
     }
 
     /// Like [`Cluster::schedule`], for an expression from your data that was stored or last changed at `since`. Give
@@ -125,8 +129,7 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let since = WallTime(0) + since.duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.spawn_schedule(name.into(), cron, Some(since), Arc::new(move |tick| Box::pin(task(tick))))
+        self.spawn_schedule(name.into(), cron, Some(wall_time(since)), None, Arc::new(move |tick| Box::pin(task(tick))))
     }
 
     fn spawn_schedule(
@@ -134,6 +137,7 @@ impl Cluster {
         name: String,
         cron: &str,
         defined_at: Option<WallTime>,
+        pushed_jobs: Option<Arc<dyn PushedJobs>>,
         task: TaskFn<Tick>,
     ) -> Result<Task, TaskError> {
         let now = self.time().wall();
@@ -144,8 +148,9 @@ impl Cluster {
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
-        let schedule = ScheduleRunner { name: name.clone(), times: Arc::new(times), defined_at };
-        let times = Arc::clone(&schedule.times);
+        let wake = Arc::default();
+        let schedule = ScheduleRunner { name: name.clone(), times: Arc::new(times), defined_at, pushed_jobs, wake };
+        let ScheduleRunner { times, pushed_jobs, wake, .. } = schedule.clone();
         let on_leader: TaskFn<Hold> = Arc::new(move |hold| {
             let schedule = schedule.clone();
             let task = Arc::clone(&task);
@@ -153,8 +158,15 @@ impl Cluster {
         });
         let task = self.spawn_task(self.admit_leader_task(name)?, |runner| {
             // The due times mark this task as a schedule, for the status and for `slimcluster run`.
-            runner.update_progress(|progress| progress.times = Some(times));
-            vec![boxed(runner.clone().warn_when_late()), boxed(runner.run_in_each_tenure(on_leader))]
+            runner.update_progress(|progress| {
+                progress.times = Some(times);
+                progress.pushed_jobs = pushed_jobs;
+                progress.wake = Some(wake);
+            });
+            vec![
+                boxed(runner.clone().warn_when_late()),
+                boxed(runner.run_in_each_tenure(AtExpiry::LeaveToTask, on_leader)),
+            ]
         })?;
         Ok(Task { is_schedule: true, ..task })
     }
@@ -185,7 +197,7 @@ impl Cluster {
     /// Whether the schedules of this node have stored their start time. They run only for the due times after it.
     #[cfg(feature = "testing")]
     pub(crate) fn have_schedules_begun(&self) -> bool {
-        let mut schedules = self.tasks().filter(|(_, progress)| progress.times.is_some());
+        let mut schedules = self.all_tasks().filter(|(_, progress)| progress.times.is_some());
         schedules.all(|(name, _)| self.kv().get_local(&format!("{PROGRESS_PREFIX}{name}")).is_some())
     }
 
@@ -195,6 +207,21 @@ impl Cluster {
         // Only the existence of the key matters. The leader watches it, and deletes it when it accepts the request.
         self.kv().put(&format!("{REQUEST_PREFIX}{name}"), "").await
     }
+}
+
+/// Like [`Cluster::schedule_since`], for a schedule that a queue stores. Each run of `push` adds one of `jobs`.
+///
+/// # Errors
+/// Like [`Cluster::schedule`].
+pub fn schedule_jobs(
+    cluster: &Cluster,
+    name: &str,
+    cron: &str,
+    since: SystemTime,
+    jobs: Arc<dyn PushedJobs>,
+    push: impl Fn(Tick) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync + 'static,
+) -> Result<Task, TaskError> {
+    cluster.spawn_schedule(name.to_owned(), cron, Some(wall_time(since)), Some(jobs), Arc::new(push))
 }
 
 impl Task {
@@ -222,12 +249,12 @@ impl Task {
 impl Tick {
     /// When this run was due. It may begin later, but never earlier by the clock of the leader.
     pub fn due(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_micros(self.due.0)
+        date(self.due)
     }
 
     /// The due time that follows this one, if there is any. From then on, this run is not repeated.
     pub fn next_due(&self) -> Option<SystemTime> {
-        self.next_due.map(|due| UNIX_EPOCH + Duration::from_micros(due.0))
+        self.next_due.map(date)
     }
 
     /// Whether an operator has asked for this run, with `slimcluster run`. In such a manual run, [`Tick::due`] is the
@@ -259,6 +286,8 @@ struct ScheduleRunner {
     name: String,
     times: Arc<CronTimes>,
     defined_at: Option<WallTime>,
+    pushed_jobs: Option<Arc<dyn PushedJobs>>,
+    wake: Arc<Notify>,
 }
 
 impl ScheduleRunner {
@@ -273,11 +302,23 @@ impl ScheduleRunner {
         // An operator abandons a run by deleting only the progress. The schedule then starts anew, from now on.
         let is_abandoned = matches!(notes, [None, Some(_)]);
         let mut schedule = restore_schedule(notes).defined_at(self.defined_at.filter(|_| !is_abandoned));
-        let mut requests = kv.watch(&request_key);
+        // A wait does no work that an expiry of the lease would have to cancel.
+        let idle = Hold::new(hold.cluster(), hold.grant().without_timer());
         let mut has_accepted_request = false;
         loop {
-            // The last argument says whether an operator's request is waiting.
-            match schedule.step(&*self.times, hold.cluster().time().wall(), kv.get_local(&request_key).is_some()) {
+            let now = hold.cluster().time().wall();
+            let has_request = kv.get_local(&request_key).is_some();
+            let before = schedule.clone();
+            let step = schedule.step(&*self.times, now, has_request);
+            // The run must not be noted as begun while it waits for the last job, or a later one could not replace it.
+            if let (Step::Note(_), Some(due), Some(jobs)) = (&step, schedule.unfinished(), &self.pushed_jobs)
+                && let Some(obstacle) = jobs.obstacle(date(due))
+            {
+                schedule = before;
+                idle.run(obstacle).await?;
+                continue;
+            }
+            match step {
                 // Store the progress and the plan.
                 Step::Note(Notes { progress, plan, ends_request: accepts_request }) => {
                     has_accepted_request = accepts_request;
@@ -312,15 +353,24 @@ impl ScheduleRunner {
                     } else {
                         Span::none()
                     };
-                    async { task(tick).await }.instrument(span).await?;
+                    hold.run_to_the_end(async { task(tick).await }.instrument(span)).await??;
                     tasks.change(&self.name, |progress| progress.run_began = None);
                 }
                 // The system clock has jumped backwards by this time.
                 Step::SetBack(time) => self.report(&hold, time),
-                Step::Wait(time) => tokio::select! {
-                    slept = hold.sleep(time) => slept?,
-                    Some(_) = requests.next() => {}
-                },
+                Step::Wait(mut time) => {
+                    // The core's waits are short, so that it notices a change of the clock. There may be thousands of
+                    // schedules from data, so these leave that to the alarm.
+                    if self.defined_at.is_some() && !has_request && schedule.unfinished().is_none() {
+                        let next = schedule.next_run(&*self.times, now);
+                        time = next.map_or(Duration::MAX, |due| due.since(hold.cluster().time().wall()));
+                    }
+                    alarm::ensure(&idle);
+                    tokio::select! {
+                        slept = idle.sleep(time) => slept?,
+                        () = self.wake.notified() => {}
+                    }
+                }
             }
         }
     }
@@ -338,6 +388,15 @@ impl ScheduleRunner {
     }
 }
 
+/// A date before 1970 counts as 1970.
+pub(super) fn wall_time(date: SystemTime) -> WallTime {
+    WallTime(0) + date.duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn date(time: WallTime) -> SystemTime {
+    UNIX_EPOCH + Duration::from_micros(time.0)
+}
+
 /// The keys of a schedule: its progress, its plan and its request.
 fn keys_of(name: &str) -> [String; 3] {
     [PROGRESS_PREFIX, PLAN_PREFIX, REQUEST_PREFIX].map(|prefix| format!("{prefix}{name}"))
@@ -352,4 +411,4 @@ fn restore_schedule(entries: [Option<Entry>; 2]) -> Schedule {
 // The first prefix is the longest, so it limits the length of a schedule's name.
 const PROGRESS_PREFIX: &str = "slimcluster/schedule/";
 const PLAN_PREFIX: &str = "slimcluster/cron/";
-const REQUEST_PREFIX: &str = "slimcluster/run/";
+pub(super) const REQUEST_PREFIX: &str = "slimcluster/run/";

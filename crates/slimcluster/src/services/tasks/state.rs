@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use slimcluster_core::WallTime;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::cron::CronTimes;
+use super::pushed_jobs::PushedJobs;
 use crate::services::grant::Grant;
 
 #[derive(Default)]
@@ -18,6 +19,8 @@ pub(in crate::services) struct TaskState {
     pub(super) tenure: watch::Sender<Option<Grant>>,
     /// How many leader tasks run now.
     pub(super) running: AtomicUsize,
+    /// Whether the task of `alarm.rs` runs.
+    pub(super) has_alarm: AtomicBool,
     by_name: Mutex<BTreeMap<Arc<str>, Progress>>,
 }
 
@@ -63,6 +66,10 @@ pub(crate) struct Progress {
     pub last_error: Option<String>,
     /// The due times, if the task is a schedule.
     pub times: Option<Arc<CronTimes>>,
+    /// Ends the wait of a schedule early.
+    pub(super) wake: Option<Arc<Notify>>,
+    /// The jobs of the schedule, if a queue stores it.
+    pub(super) pushed_jobs: Option<Arc<dyn PushedJobs>>,
     /// How far the system clock has jumped backwards since the last run of a schedule.
     pub set_back: Option<Duration>,
     /// When the present run of a schedule began. It counts only in the stage `Runs`.

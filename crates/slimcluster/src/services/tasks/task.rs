@@ -1,5 +1,6 @@
 //! The public API for singleton tasks, which one node at a time runs: the leader, or the node with the fewest tasks.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::on_loop::Request;
-use super::runner::{Runner, TaskFn};
+use super::runner::{AtExpiry, Runner, TaskFn};
 use super::state::Progress;
 use crate::base::excerpt::Excerpt;
 use crate::base::spawn::boxed;
@@ -116,7 +117,9 @@ impl Cluster {
     }
 
     fn spawn_on_leader(&self, name: String, task: TaskFn<Hold>) -> Result<Task, TaskError> {
-        self.spawn_task(self.admit_leader_task(name)?, |runner| vec![boxed(runner.run_in_each_tenure(task))])
+        self.spawn_task(self.admit_leader_task(name)?, |runner| {
+            vec![boxed(runner.run_in_each_tenure(AtExpiry::Cancel, task))]
+        })
     }
 
     /// Checks the name of a new leader task, and returns it.
@@ -170,8 +173,24 @@ impl Cluster {
     }
 
     /// The tasks of this node, sorted by name.
-    pub(crate) fn tasks(&self) -> impl Iterator<Item = (Arc<str>, Progress)> {
+    pub(crate) fn all_tasks(&self) -> impl Iterator<Item = (Arc<str>, Progress)> {
         self.services().tasks.by_name().clone().into_iter()
+    }
+
+    /// The tasks that the metrics show, sorted by name. The data decides how many stored schedules there are, so only
+    /// [`STORED_SCHEDULES_SHOWN`] are among them: first the latest, and then those with the most failures.
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = (Arc<str>, Progress)> {
+        let (mut shown, mut stored): (Vec<_>, Vec<_>) =
+            self.all_tasks().partition(|(_, progress)| progress.pushed_jobs.is_none());
+        if stored.len() > STORED_SCHEDULES_SHOWN {
+            stored.sort_by_cached_key(|(name, progress)| {
+                Reverse((self.lateness(name, progress).map(|late| late.overdue.as_secs()), progress.failures))
+            });
+            stored.truncate(STORED_SCHEDULES_SHOWN);
+        }
+        shown.append(&mut stored);
+        shown.sort_by(|(one, _), (other, _)| one.cmp(other));
+        shown.into_iter()
     }
 
     fn checked_task_name(&self, name: String) -> Result<String, TaskError> {
@@ -246,3 +265,5 @@ impl fmt::Debug for Task {
 }
 
 pub(super) const NAME_BYTES_MAX: usize = 512;
+/// Each one has three series in the metrics of each node.
+const STORED_SCHEDULES_SHOWN: usize = 100;
