@@ -8,6 +8,8 @@
 //!    that never expires. So a push that is repeated after a crash adds no second job.
 //! 2. The relay deletes these rows.
 //! 3. [`Intake::forget_except`] deletes the receipts whose rows are gone.
+//!
+//! A row may also set or remove a stored schedule. `schedules/outbox.rs` applies it, in its order among the jobs.
 
 // Receipts are stored as ordinary idempotency keys.
 
@@ -21,13 +23,14 @@ use slimcluster::{Codec, CodecError, Hold, MessagePack, Refused, Replicated, Sub
 use crate::error::check_name;
 use crate::limits::{BATCH_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
 use crate::new_job::Options;
-use crate::state::{Backlog, Command, FOREVER, Machine, Push, Reply};
+use crate::schedules::{ScheduleChange, ScheduleIntake};
+use crate::state::{Backlog, Backlogs, Command, FOREVER, Machine, Push, Reply};
 use crate::{NewJob, Pushed, Queue, QueueError, Queues};
 
 /// The most receipts that one call deletes. It is more than one batch of pushes adds, so that a backlog shrinks.
 const FORGOTTEN_MAX: usize = 8 * BATCH_MAX;
 
-/// A validated job as text, for a row of an outbox. Every later release can read these texts.
+/// A validated job, or a change of a schedule, as text for a row of an outbox. Every later release can read these texts.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct JobText {
@@ -49,6 +52,11 @@ pub struct Pending {
     payload: String,
 }
 
+/// The column `options`: those of the job, the size limit of its queue if that is not the default, and the change of a
+/// schedule. Release 0.1.8 cannot decode a list of three, so it leaves such a row in the table, and pushes no job for it.
+#[derive(Deserialize)]
+struct RowOptions(Options, Option<u64>, #[serde(default)] Option<ScheduleChange>);
+
 /// The handle through which the relay of one outbox pushes jobs to one queue.
 #[doc(alias = "outbox")]
 #[derive(Debug)]
@@ -61,6 +69,7 @@ pub struct Intake {
     with_receipts: Replicated<Machine>,
     /// The beginning of all receipts of this outbox.
     prefix: String,
+    schedules: ScheduleIntake,
 }
 
 /// The codec for the commands that release 0.1.2 cannot read: MessagePack under another codec id. The log refuses these
@@ -77,10 +86,7 @@ impl JobText {
     /// # Errors
     /// The job is invalid, or the queue is [within](Queue::within) your own state machine.
     pub fn for_queue<J, P: Serialize + DeserializeOwned>(queue: &Queue<J>, job: NewJob<P>) -> Result<Self, QueueError> {
-        if !queue.service.has_own_machine() {
-            return Err(QueueError::option("the queue", queue.name(), "an outbox needs a queue from Queues::queue"));
-        }
-        JobText::new(queue.name(), job, queue.bytes_max)
+        JobText::new(JobText::name_of(queue)?, job, queue.bytes_max)
     }
 
     /// Like [`JobText::for_queue`], for code without a handle. `bytes_max` replaces the default size of the queue.
@@ -92,12 +98,9 @@ impl JobText {
         job: NewJob<J>,
         bytes_max: Option<u64>,
     ) -> Result<Self, QueueError> {
-        check_name("the queue name", queue, NAME_BYTES_MAX)?;
-        if queue.contains('\0') {
-            return Err(QueueError::option("the queue name", queue, "SQL needs a name without NUL"));
-        }
+        JobText::check_queue_name(queue)?;
         // The queue's size limit goes into the row, too, because the push of this row must carry it.
-        let options = serde_json::to_string(&(&job.options, bytes_max)).map_err(unreadable)?;
+        let options = (job.options.clone(), bytes_max);
         let push = job.encoded(bytes_max)?;
         // A job that never fits would block all later rows of its queue. The limit is half of the queue, because
         // receipts may take the other half.
@@ -106,32 +109,53 @@ impl JobText {
         if bytes > room {
             return Err(QueueError::TooLarge { bytes: bytes as usize, bytes_max: room as usize });
         }
-        let payload = String::from_utf8_lossy(push.content.payload()).into_owned();
-        Ok(JobText { queue: queue.to_owned(), options, payload })
+        JobText::of(queue, &options, push.content.payload())
+    }
+
+    pub(crate) fn of(queue: &str, options: &impl Serialize, payload: &[u8]) -> Result<Self, QueueError> {
+        let options = serde_json::to_string(options).map_err(unreadable)?;
+        Ok(JobText { queue: queue.to_owned(), options, payload: String::from_utf8_lossy(payload).into_owned() })
+    }
+
+    /// The name of a queue that an outbox can reach.
+    pub(crate) fn name_of<J>(queue: &Queue<J>) -> Result<&str, QueueError> {
+        if !queue.service.has_own_machine() {
+            return Err(QueueError::option("the queue", queue.name(), "an outbox needs a queue from Queues::queue"));
+        }
+        Ok(queue.name())
+    }
+
+    pub(crate) fn check_queue_name(queue: &str) -> Result<(), QueueError> {
+        check_name("the queue name", queue, NAME_BYTES_MAX)?;
+        if queue.contains('\0') {
+            return Err(QueueError::option("the queue name", queue, "SQL needs a name without NUL"));
+        }
+        Ok(())
     }
 }
 
 impl Pending {
-    /// The options of the job, and the size limit of its queue if that is not the default.
-    fn options(&self) -> Result<(Options, Option<u64>), QueueError> {
+    fn options(&self) -> Result<RowOptions, QueueError> {
         serde_json::from_str(&self.options).map_err(unreadable)
     }
 
-    /// Validates the row, and builds its push.
-    fn checked(&self) -> Result<Push, QueueError> {
+    /// Validates the row, and builds its push. Returns `None` if the row changes a schedule.
+    fn checked(&self) -> Result<Option<Push>, QueueError> {
         check_name("the token", &self.token, KEY_BYTES_MAX)?;
-        let (options, bytes_max) = self.options()?;
-        options.checked(self.payload.as_bytes(), bytes_max)
+        let RowOptions(options, bytes_max, None) = self.options()? else { return Ok(None) };
+        options.checked(self.payload.as_bytes(), bytes_max).map(Some)
     }
 }
 
 impl Intake {
-    /// `source` names the outbox. The cluster rejects all commands of this handle once `hold` is lost, so a former
-    /// relay cannot push a row again.
+    /// `source` names the outbox, and becomes the owner of the schedules that it sets. The cluster rejects all commands
+    /// of this handle once `hold` is lost, so a former relay cannot push a row again.
     pub fn new(queues: &Queues, queue: &str, source: &str, hold: &Hold) -> Result<Self, QueueError> {
         // The commands of these handles depend on `hold`.
         let [plain, with_receipts] = [&queues.plain, &queues.with_receipts].map(|machine| hold.fenced(machine));
-        Ok(Intake { queue: queues.queue(queue)?, plain, with_receipts, prefix: format!("{source}/") })
+        let queue = queues.queue(queue)?;
+        let schedules = ScheduleIntake::new(queue.clone(), source, hold);
+        Ok(Intake { queue, plain, with_receipts, prefix: format!("{source}/"), schedules })
     }
 
     /// Pushes the jobs of `rows`. Returns how many rows from the start are now in the queue, and the error of the next
@@ -141,7 +165,12 @@ impl Intake {
         let all = async {
             // This fails while a node is near its memory limit.
             self.queue.service.check_memory()?;
-            while queued < rows.len() {
+            while let Some(row) = rows.get(queued) {
+                if let RowOptions(options, _, Some(change)) = row.options()? {
+                    self.schedules.apply(&row.token, change, options, &row.payload).await?;
+                    queued += 1;
+                    continue;
+                }
                 for reply in self.submit_all(self.next_commands(&rows[queued..])?).await {
                     // A duplicate counts as queued. A refusal, such as a full queue, ends the push.
                     Pushed::from_reply(reply?)?;
@@ -159,6 +188,7 @@ impl Intake {
     ///
     /// `tokens` must include each row that still exists and may have been pushed. Otherwise its job is added twice.
     pub async fn forget_except(&self, tokens: Vec<String>) -> Result<(), QueueError> {
+        self.schedules.forget_except(&tokens).await?;
         let kept: BTreeSet<String> = tokens.iter().map(|token| self.receipt(token)).collect();
         let spent = |queue: &Backlog| -> Vec<String> {
             let spent = queue.receipts(&self.prefix).filter(|receipt| !kept.contains(*receipt));
@@ -181,9 +211,10 @@ impl Intake {
         let mut commands = Vec::new();
         let mut ordered_keys = BTreeSet::new();
         for row in rows {
-            // An invalid row ends the batch. It is reported once it comes first, when all rows before it are queued.
+            // The change of a schedule ends the batch, and so does an invalid row. That one is reported once it comes
+            // first, when all rows before it are queued.
             let push = match row.checked() {
-                Ok(push) if !push.ordered || ordered_keys.insert(push.content.key()) => push,
+                Ok(Some(push)) if !push.ordered || ordered_keys.insert(push.content.key()) => push,
                 Err(error) if commands.is_empty() => return Err(error),
                 _ => break,
             };
@@ -207,6 +238,25 @@ impl Intake {
     fn receipt(&self, token: &str) -> String {
         format!("{}{token}", self.prefix)
     }
+}
+
+/// Deletes the receipts of the outbox `source` in all queues.
+pub(crate) async fn forget_all_receipts(queues: &Queues, source: &str, hold: &Hold) -> Result<(), QueueError> {
+    let prefix = format!("{source}/");
+    let commands = |all: &dyn Backlogs| {
+        let mut commands = Vec::new();
+        for (name, queue) in all.all() {
+            // A token has no slash, so such a receipt belongs to an outbox with a longer name.
+            let own = queue.receipts(&prefix).filter(|receipt| !receipt[prefix.len()..].contains('/'));
+            let own: Vec<String> = own.map(str::to_owned).collect();
+            commands.extend(own.chunks(BATCH_MAX).map(|batch| (name.to_owned(), Command::Forget(batch.to_vec()))));
+        }
+        commands
+    };
+    for command in queues.service.store.read(commands).await? {
+        hold.submit(&queues.with_receipts, command).await?;
+    }
+    Ok(())
 }
 
 impl Codec<(String, Command)> for WithReceipts {
@@ -241,7 +291,6 @@ mod tests {
 
     use super::*;
     use crate::Priority;
-    use crate::state::Backlogs as _;
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -261,7 +310,18 @@ mod tests {
         );
         let row = row("a", job.clone());
         assert_eq!(row.options, text.replace('S', r#"{"secs":1,"nanos":0}"#));
-        assert_eq!(format!("{:?}", row.checked()), format!("{:?}", job.encoded(Some(9_000))));
+        assert_eq!(format!("{:?}", row.checked()), format!("{:?}", job.encoded(Some(9_000)).map(Some)));
+    }
+
+    #[test]
+    fn the_change_of_a_schedule_keeps_its_text_and_is_no_job_for_release_0_1_8() {
+        let set = JobText::set_schedule_in("jobs", "n", "@daily", NewJob::new(1).key("k")).unwrap();
+        let removal = JobText::remove_schedule_in("jobs", "n").unwrap();
+        assert_eq!(set.options, r#"[{"key":"k"},null,{"name":"n","cron":"@daily"}]"#);
+        assert_eq!(removal.options, r#"[{},null,{"name":"n","cron":null}]"#);
+        for row in [set, removal] {
+            assert!(serde_json::from_str::<(Options, Option<u64>)>(&row.options).is_err());
+        }
     }
 
     #[tokio::test]

@@ -53,6 +53,7 @@ mod worker;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::intake::{Intake, JobText, Pending};
+    pub use crate::schedules::{remove_owner, schedule_owners};
 }
 
 pub use error::QueueError;

@@ -97,9 +97,14 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
 
 /// The idempotency key of a scheduled job. It is the same on every node that pushes this job.
 pub(crate) fn key_of_due_time(schedule: &str, due: SystemTime) -> String {
+    format!("{}{}", prefix_of_due_times(schedule), wall_time(due).0)
+}
+
+/// The beginning of these keys. The due time follows in microseconds.
+pub(crate) fn prefix_of_due_times(schedule: &str) -> String {
     // The key has a hash of the name, because the name alone may reach the length limit for keys.
     let digest = xxhash_rust::xxh3::xxh3_128(schedule.as_bytes());
-    format!("slimcluster/schedule/{digest:x}/{}", wall_time(due).0)
+    format!("slimcluster/schedule/{digest:x}/")
 }
 
 impl<J> Queue<J> {

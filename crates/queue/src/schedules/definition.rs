@@ -10,11 +10,18 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use slimcluster::Write;
 
-use crate::{Queue, QueueError};
+use crate::QueueError;
 
-/// The keys of a cron job are its name after these prefixes, as `docs/use/tasks.md` lists them.
-pub(super) const CRON_JOB_PREFIXES: [&str; 3] = ["slimcluster/schedule/", "slimcluster/cron/", "slimcluster/run/"];
+/// The beginning of the keys of all definitions.
+pub(super) const DEFINITION_PREFIX: &str = "slimcluster/queue/";
+/// The key of a definition after this prefix has the note of `last_job.rs`.
+pub(super) const NOTE_PREFIX: &str = "slimcluster/job/";
+/// The other keys of a schedule are that of its definition after these prefixes: those of a cron job, as
+/// `docs/use/tasks.md` lists them, and the note.
+pub(super) const OTHER_PREFIXES: [&str; 4] =
+    ["slimcluster/schedule/", "slimcluster/cron/", "slimcluster/run/", NOTE_PREFIX];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Definition {
@@ -23,6 +30,9 @@ pub(super) struct Definition {
     pub since: u64,
     /// The options of the job. They are decoded only for a push, so that every build can list and follow the schedule.
     pub options: Value,
+    /// The outbox that has set the schedule last. Release 0.1.8 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     #[serde(skip)]
     pub payload: Bytes,
 }
@@ -45,8 +55,14 @@ pub(super) fn unreadable(error: serde_json::Error) -> QueueError {
 }
 
 /// The beginning of the keys of this queue's schedules. The escapes keep the queues `a` and `a/b` apart.
-pub(super) fn prefix_of<J>(queue: &Queue<J>) -> String {
-    format!("slimcluster/queue/{}/", queue.full_name().replace('%', "%25").replace('/', "%2F"))
+pub(super) fn prefix_of(queue: &str) -> String {
+    format!("{DEFINITION_PREFIX}{}/", queue.replace('%', "%25").replace('/', "%2F"))
+}
+
+/// Adds the deletion of a schedule's other keys to the write that deletes its definition. They go together, so that a
+/// compaction right afterwards forgets the name.
+pub(super) fn delete_other_keys(write: Write, key: &str) -> Write {
+    OTHER_PREFIXES.iter().fold(write, |write, prefix| write.delete(&format!("{prefix}{key}")))
 }
 
 #[cfg(test)]

@@ -8,14 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use slimcluster::internal::schedule_jobs;
 use slimcluster::{BoxError, Change, Entry, Task, Tick, log};
 use tokio::time::sleep;
 
-use super::definition::{CRON_JOB_PREFIXES, Definition, unreadable};
+use super::definition::{Definition, NOTE_PREFIX, OTHER_PREFIXES, unreadable};
+use super::last_job::{self, LastJob, WaitingRuns};
 use crate::limits::PERIOD;
 use crate::new_job::Options;
 use crate::queue::key_of_due_time;
 use crate::state::Command;
+use crate::store::BoxFuture;
 use crate::{Pushed, Queue};
 
 /// An idempotency key outlasts the next due time by this margin. It covers a repeated push that is still under way
@@ -43,6 +46,7 @@ struct Follower {
     prefix: Arc<str>,
     /// By the key of their definition.
     jobs: BTreeMap<Arc<str>, CronJob>,
+    waiting_runs: Arc<WaitingRuns>,
     must_tidy_up: bool,
 }
 
@@ -60,9 +64,20 @@ pub(super) fn start(queue: &Queue<()>, prefix: &Arc<str>) {
     }
     counts.insert(Arc::clone(prefix), 0);
     drop(counts);
-    let follower =
-        Follower { queue: queue.clone(), prefix: Arc::clone(prefix), jobs: BTreeMap::new(), must_tidy_up: false };
-    tokio::spawn(follower.run());
+    let waiting_runs = Arc::new(WaitingRuns::new(queue.clone()));
+    let follower = Follower {
+        queue: queue.clone(),
+        prefix: Arc::clone(prefix),
+        jobs: BTreeMap::new(),
+        waiting_runs: Arc::clone(&waiting_runs),
+        must_tidy_up: false,
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = follower.run() => {}
+            () = waiting_runs.watch() => {}
+        }
+    });
 }
 
 impl Follower {
@@ -100,7 +115,8 @@ impl Follower {
         if let (Ok(new), Some(old)) = (&definition, self.jobs.get(&key))
             && (&new.cron, new.since) == (&old.cron, old.since)
         {
-            return;
+            // The job may have another concurrency now.
+            return self.waiting_runs.wake(&key);
         }
         if let Some(old) = self.jobs.remove(&key) {
             old.task.stop().await;
@@ -116,15 +132,22 @@ impl Follower {
         let date = UNIX_EPOCH.checked_add(Duration::from_secs(since)).ok_or("its date is out of range")?;
         let queue = self.queue.clone();
         let own_key = Arc::clone(key);
-        let run = move |tick| push(queue.clone(), Arc::clone(&own_key), tick);
-        let task = self.queue.cluster().schedule_since(&**key, &cron, date, run)?;
+        let run = move |tick| -> BoxFuture<'static, _> { Box::pin(push(queue.clone(), Arc::clone(&own_key), tick)) };
+        let last_job = Arc::new(LastJob { runs: Arc::clone(&self.waiting_runs), key: Arc::clone(key) });
+        let task = schedule_jobs(self.queue.cluster(), key, &cron, date, last_job, run)?;
         Ok(CronJob { cron, since, task })
     }
 
     async fn remove(&mut self, key: &str) {
         let leads = self.queue.cluster().is_leader();
         match self.jobs.remove(key) {
-            Some(job) if leads => self.must_tidy_up |= job.task.remove().await.is_err(),
+            Some(job) if leads => {
+                self.must_tidy_up |= job.task.remove().await.is_err();
+                let kv = self.queue.cluster().kv();
+                if let Some(note) = kv.get_local(&format!("{NOTE_PREFIX}{key}")) {
+                    self.must_tidy_up |= kv.delete(&note.key).await.is_err();
+                }
+            }
             Some(job) => job.task.stop().await,
             None => self.must_tidy_up |= leads,
         }
@@ -136,7 +159,7 @@ impl Follower {
         // These keys are read before the definitions, so that a new schedule cannot look like a removed one.
         let mut own_keys = Vec::new();
         if self.queue.cluster().is_leader() {
-            for prefix in CRON_JOB_PREFIXES {
+            for prefix in OTHER_PREFIXES {
                 let entries = kv.list(&format!("{prefix}{}", self.prefix)).await?;
                 own_keys.extend(entries.into_iter().map(|entry| (prefix.len(), entry.key)));
             }
@@ -170,6 +193,10 @@ async fn push(queue: Queue<()>, key: Arc<str>, tick: Tick) -> Result<(), BoxErro
     let period = tick.next_due().and_then(|next| next.duration_since(tick.due()).ok()).unwrap_or(Duration::MAX);
     let lifetime = period.saturating_add(KEY_MARGIN).min(*PERIOD.end());
     options.idempotency = Some((key_of_due_time(&key, tick.due()), lifetime));
-    let reply = queue.submit(Command::Push(options.checked(&payload, queue.bytes_max)?)).await?;
-    Ok(Pushed::from_reply(reply).map(drop)?)
+    let mut push = options.checked(&payload, queue.bytes_max)?;
+    push.content = push.content.with_due(tick.due());
+    queue.service.check_memory()?;
+    // The hold fences the push, so the next leader sees every job that it must wait for.
+    let reply = queue.service.store.submit(&queue.name, Command::Push(push), Some(&tick)).await?;
+    Ok(last_job::note(&key, &tick, Pushed::from_reply(reply)?.id()).await?)
 }

@@ -3,17 +3,15 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use slimcluster::{Cluster, Kv};
+use slimcluster::Kv;
 
-use super::definition::{CRON_JOB_PREFIXES, Definition, prefix_of, unreadable};
+use super::definition::{Definition, delete_other_keys, prefix_of};
 use super::follower;
-use crate::error::check_name;
-use crate::limits::{KEY_BYTES_MAX, SCHEDULE_BYTES_MAX, SCHEDULES_MAX, TASK_NAME_BYTES_MAX};
+use super::setting::{self, Setting, key_of};
 use crate::new_job::Options;
 use crate::store::BoxFuture;
 use crate::{NewJob, Queue, QueueError};
@@ -30,7 +28,7 @@ use crate::{NewJob, Queue, QueueError};
 /// # }
 /// ```
 pub struct Schedules<J> {
-    queue: Queue<()>,
+    pub(super) queue: Queue<()>,
     prefix: Arc<str>,
     payloads: PhantomData<fn(J) -> J>,
 }
@@ -51,15 +49,15 @@ impl<J> Queue<J> {
     /// node, because only the leader pushes their jobs. The schedules continue if the handle is dropped, and keep the
     /// node running.
     ///
-    /// Each one is a [cron job](Cluster::schedule) named `slimcluster/queue/QUEUE/NAME`. So `slimcluster tasks`, the
-    /// metrics and the dashboard show its name, and `slimcluster run` pushes its job at once.
+    /// Each one is a [cron job](slimcluster::Cluster::schedule) named `slimcluster/queue/QUEUE/NAME`. So
+    /// `slimcluster tasks` and the dashboard show its name, and `slimcluster run` requests a run.
     ///
     /// # Panics
     /// If it is called outside a tokio runtime.
     pub fn stored_schedules(&self) -> Schedules<J> {
         let Queue { service, name, bytes_max, .. } = self.clone();
         let queue = Queue { service, name, bytes_max, payloads: PhantomData };
-        let prefix = prefix_of(&queue).into();
+        let prefix = prefix_of(queue.full_name()).into();
         follower::start(&queue, &prefix);
         Schedules { queue, prefix, payloads: PhantomData }
     }
@@ -68,8 +66,11 @@ impl<J> Queue<J> {
 impl<J> Schedules<J> {
     /// Pushes `job` at each due time of `cron` from now on. This replaces the schedule of this name, if there is one.
     ///
-    /// A failover neither skips a due time nor pushes its job twice. If several due times pass without a leader, or
-    /// while the queue is full, only the last one gets a job. A call that changes nothing writes nothing.
+    /// The next push waits until the last job has finished, is dead or was cancelled, so also for its delay and its
+    /// retries. With a [concurrency](NewJob::concurrency) above 1, it goes ahead while that job runs.
+    ///
+    /// A failover neither skips a due time nor pushes its job twice. If several due times pass during a wait, without a
+    /// leader, or while the queue is full, only the last one gets a job. A call that changes nothing writes nothing.
     ///
     /// # Errors
     /// [`QueueError::Option`] for a wrong name or expression, for a job with an idempotency key, and for a new schedule
@@ -82,7 +83,7 @@ impl<J> Schedules<J> {
         let job = job.into();
         let options = job.options.clone();
         let payload = Bytes::copy_from_slice(job.encoded(None)?.content.payload());
-        store(&self.queue, self.key_of(name)?, cron, options, payload).await
+        store(&self.queue, key_of(self.queue.full_name(), name)?, cron, options, payload).await
     }
 
     /// Removes a schedule, if it exists, with the keys of its cron job.
@@ -92,13 +93,8 @@ impl<J> Schedules<J> {
     /// # Errors
     /// The name is invalid, or the write has failed. It is safe to repeat the call.
     pub async fn remove(&self, name: &str) -> Result<(), QueueError> {
-        let key = self.key_of(name)?;
-        // One write deletes all keys, so that a compaction right after this call forgets the name.
-        let mut write = self.kv().delete(&key);
-        for prefix in CRON_JOB_PREFIXES {
-            write = write.delete(&format!("{prefix}{key}"));
-        }
-        write.await.map(drop).map_err(QueueError::of_write)
+        let key = key_of(self.queue.full_name(), name)?;
+        delete_other_keys(self.kv().delete(&key), &key).await.map(drop).map_err(QueueError::of_write)
     }
 
     /// Reads all schedules of the queue, sorted by name. It sees every change that was acknowledged before the call.
@@ -119,11 +115,6 @@ impl<J> Schedules<J> {
     fn kv(&self) -> Kv {
         self.queue.cluster().kv()
     }
-
-    fn key_of(&self, name: &str) -> Result<String, QueueError> {
-        check_name("the schedule name", name, TASK_NAME_BYTES_MAX.saturating_sub(self.prefix.len()))?;
-        Ok(format!("{}{name}", self.prefix))
-    }
 }
 
 /// Checks a definition, and writes it under `key`.
@@ -135,34 +126,11 @@ fn store<'a>(
     payload: Bytes,
 ) -> BoxFuture<'a, Result<(), QueueError>> {
     Box::pin(async move {
-        check_name("the cron expression", cron, KEY_BYTES_MAX)?;
-        Cluster::check_cron(cron).map_err(|problem| QueueError::option("the cron expression", cron, problem))?;
-        if let Some((key, _)) = &options.idempotency {
-            let remedy = "leave it out, because each due time gets one of its own";
-            return Err(QueueError::option("the idempotency key", key, remedy));
+        setting::check(cron, &options, &payload)?;
+        if let Some(value) = (Setting { key: &key, cron, options, payload }).new_value(queue, None).await? {
+            queue.cluster().kv().put(&key, value).await.map_err(QueueError::of_write)?;
         }
-        if payload.len() > SCHEDULE_BYTES_MAX {
-            return Err(QueueError::TooLarge { bytes: payload.len(), bytes_max: SCHEDULE_BYTES_MAX });
-        }
-        let kv = queue.cluster().kv();
-        let before = kv.get(&key).await?.map(|entry| entry.value);
-        if before.is_none() && queue.service.followers.schedule_count() >= SCHEDULES_MAX {
-            let remedy = format!("there are {SCHEDULES_MAX} already; remove one, or let one job serve many tenants");
-            return Err(QueueError::option("the schedule", key, remedy));
-        }
-        // A due time that still waits for its job must not be lost if only the job changes.
-        let since = match before.as_ref().map(Definition::decode) {
-            Some(Ok(before)) if before.cron == cron => before.since,
-            _ => Duration::from_micros(queue.cluster().wall_time().0).as_secs(),
-        };
-        let options = serde_json::to_value(options).map_err(unreadable)?;
-        let value = Definition { cron: cron.to_owned(), since, options, payload }.encode()?;
-        if before.as_ref() == Some(&value) {
-            return Ok(());
-        }
-        // The key-value store takes the library's small keys even when the memory is full.
-        queue.service.check_memory()?;
-        kv.put(&key, value).await.map(drop).map_err(QueueError::of_write)
+        Ok(())
     })
 }
 

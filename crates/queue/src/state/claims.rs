@@ -86,7 +86,7 @@ impl Backlog {
             let Some((id, job)) = self.lines.next().and_then(|id| Some((id, self.jobs.get(&id)?))) else { break };
             // The argument is the number of the attempt that would begin now.
             runs_alone = job.must_run_alone(job.attempt.saturating_add(1));
-            bytes += job.content.payload().len();
+            bytes += job.content.marked_payload().len();
             if !runs_alone || claimed.is_empty() {
                 claimed.push((id, self.start(id, Holder::Client { owner: Arc::clone(&owner), ttl, until })));
                 self.expiries.insert((until, id), ());

@@ -47,6 +47,12 @@ impl Duplicates {
         self.seen.get(key).copied()
     }
 
+    /// The idempotency keys that begin with `prefix`, each with its job.
+    pub fn keys<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, JobId)> {
+        let keys = self.seen.iter_from(&prefix.into()).map(|(key, id)| (&**key, *id));
+        keys.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
     /// The receipts that begin with `prefix`.
     pub fn receipts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         // Only receipts have the expiry `NEVER`, so they come last in `seen_until`, sorted by their text.

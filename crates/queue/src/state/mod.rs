@@ -27,9 +27,9 @@
 //! **Bounded steps.** A call moves jobs in batches of 128, and deletes at most 1,024. If work is left, the
 //! deadline is in the past, and the next entry of the log continues it.
 //!
-//! Reading order: `command` (also the backoff), `record`, `backlog` (also the deadlines) with `push`, `claims`,
-//! `suspects`, `views`, `filter` and `browse`; their parts `lines`, `rate`, `workers`, `duplicates` and `ready_counts`;
-//! `machine`, which has queues by name; `sorted`, the map behind all of them.
+//! Reading order: `command` (also the backoff), `record` with `due_mark`, `backlog` (also the deadlines) with `push`,
+//! `claims`, `suspects`, `views`, `filter` and `browse`; their parts `lines`, `rate`, `workers`, `duplicates` and
+//! `ready_counts`; `machine`, which has queues by name; `sorted`, the map behind all of them.
 //!
 //! # The path of a job
 //!
@@ -49,6 +49,7 @@ mod backlog;
 mod browse;
 mod claims;
 mod command;
+mod due_mark;
 mod duplicates;
 mod filter;
 mod lines;

@@ -70,6 +70,10 @@ impl Backlog {
         self.duplicates.receipts(prefix)
     }
 
+    pub fn idempotency_keys<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, JobId)> {
+        self.duplicates.keys(prefix)
+    }
+
     /// The size of all receipts, idempotency keys and unique names.
     #[cfg(test)]
     pub fn key_bytes(&self) -> u64 {

@@ -10,6 +10,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use slimcluster::{ApplyContext, LogTime, WallTime};
 
+use super::due_mark;
 use crate::limits::ITEM_BYTES;
 
 /// The number of a job in its queue. A later job has a higher one.
@@ -142,14 +143,25 @@ impl Record {
     }
 }
 
-/// The key and the payload of a job in one allocation: `key length u16, little-endian | key | payload`.
+/// The key and the payload of a job in one allocation: `key length u16, little-endian | key | payload | due mark`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Content(Arc<[u8]>);
 
 impl Content {
     /// An empty key stands for none. The caller has checked its length.
     pub fn new(key: &str, payload: &[u8]) -> Self {
-        Content([&(key.len() as u16).to_le_bytes(), key.as_bytes(), payload].concat().into())
+        Content::of(key.as_bytes(), payload, None)
+    }
+
+    /// The same content for the job of this due time, which is a whole second.
+    pub fn with_due(&self, due: SystemTime) -> Self {
+        let second = due.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        Content::of(self.key_bytes(), self.payload(), Some(second))
+    }
+
+    fn of(key: &[u8], payload: &[u8], due_second: Option<u64>) -> Self {
+        let mark = due_mark::after(payload, due_second);
+        Content([&(key.len() as u16).to_le_bytes(), key, payload, &mark].concat().into())
     }
 
     pub fn key(&self) -> Option<String> {
@@ -161,12 +173,22 @@ impl Content {
     }
 
     pub fn payload(&self) -> &[u8] {
+        due_mark::split(self.marked_payload()).0
+    }
+
+    /// The due time, if a stored schedule has pushed the job.
+    pub fn due(&self) -> Option<SystemTime> {
+        UNIX_EPOCH.checked_add(Duration::from_secs(due_mark::split(self.marked_payload()).1?))
+    }
+
+    /// The payload as release 0.1.8 sees it. `apply` must count these bytes, so that all nodes decide alike.
+    pub(super) fn marked_payload(&self) -> &[u8] {
         self.parts().unwrap_or_default().1
     }
 
     /// The size with which the job counts towards the queue's limit. It includes a fixed overhead.
     pub(super) fn bytes(&self) -> u64 {
-        (self.key_bytes().len() + self.payload().len()) as u64 + ITEM_BYTES
+        (self.key_bytes().len() + self.marked_payload().len()) as u64 + ITEM_BYTES
     }
 
     fn parts(&self) -> Option<(&[u8], &[u8])> {

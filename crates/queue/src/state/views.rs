@@ -172,6 +172,10 @@ impl Backlog {
         }
     }
 
+    pub fn state_of(&self, id: JobId) -> Option<JobState> {
+        self.jobs.get(&id).map(Record::state)
+    }
+
     pub fn job<J>(&self, id: JobId) -> Option<StoredJob<J>> {
         let job = self.jobs.get(&id)?;
         let claim = self.claims.get(&id);

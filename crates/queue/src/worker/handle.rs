@@ -124,8 +124,9 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
         Fut: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         let handler = move |Claimed { id, attempt, attempts, content, .. }, hold| -> BoxFuture<'static, Ending> {
-            let handling = serde_json::from_slice(content.payload())
-                .map(|payload| handler(Job { payload, id, key: content.key(), attempt, attempts, hold }));
+            let handling = serde_json::from_slice(content.payload()).map(|payload| {
+                handler(Job { payload, id, key: content.key(), due: content.due(), attempt, attempts, hold })
+            });
             Box::pin(async move {
                 // A `JobError` wraps the `Ending` to report. `Unreadable` uses no attempt, and the job is tried again
                 // later: during a rolling upgrade, another build may be able to read it.

@@ -1,7 +1,7 @@
 //! The types of a job handler: it gets a [`Job`], and returns a [`JobError`] to fail, postpone or give up the job.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use slimcluster::{BoxError, Hold};
 
@@ -19,6 +19,9 @@ pub struct Job<J> {
     pub id: JobId,
     /// The key, if the job has one.
     pub key: Option<String>,
+    /// The due time, if a [stored schedule](crate::Schedules) has pushed the job. It is the same in all attempts. It is
+    /// `None` for all other jobs, and if the leader had release 0.1.8 at the push.
+    pub due: Option<SystemTime>,
     /// The number of this attempt, from 1.
     pub attempt: u32,
     /// The job is dead if the attempt of this number fails.

@@ -198,11 +198,11 @@ impl JobRunner<'_> {
 
     fn start(&self, running: &mut Running, job: Claimed) {
         let Claimed { id, token, attempt, attempts, is_last_offer, .. } = job;
-        // The span has neither the payload nor the job key, because these may be personal data.
+        // The span never has the payload, because that may be personal data.
         // A subscriber may write a line for each span on this thread, so only one that asks for `debug` gets it.
         // Without a subscriber, `tracing` would pass each span to the program's `log` logger as a line.
         let span = if LevelFilter::current() >= LevelFilter::DEBUG {
-            debug_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt)
+            debug_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt, key = job.content.key())
         } else {
             Span::none()
         };

@@ -32,14 +32,14 @@ async fn a_retry_a_death_and_an_interruption_read_differently() {
     let worker = test[0].work(Work::slots(2).back_off(pause, pause), handler).unwrap();
     test[0].push_all([NewJob::new(4_000_000_001).key("anna").attempts(2), NewJob::new(0)]).await;
 
-    logged("WARN", "id=1 attempt=1", "job 1 has not finished, and will be retried: \"no disk\"").await;
-    logged("ERROR", "id=1 attempt=2", "job 1 is dead").await;
+    logged("WARN", "id=1 attempt=1 key=\"anna\"", "job 1 has not finished, and will be retried: \"no disk\"").await;
+    logged("ERROR", "id=1 attempt=2 key=\"anna\"", "job 1 is dead").await;
     logged("INFO", "id=2 attempt=1", "the handler runs").await;
     soon(worker.stop(Duration::ZERO)).await;
     let is_logged = async || read_to_string(&log).unwrap().contains("are interrupted, and will run again: 2. ");
     eventually(PATIENCE, "the interruption", is_logged).await;
     let text = read_to_string(&log).unwrap();
-    assert!(!text.contains("4000000001") && !text.contains("anna"), "{text}");
+    assert!(!text.contains("4000000001"), "{text}");
 }
 
 #[tokio::test]

@@ -1,14 +1,14 @@
 //! Schedules that a queue stores.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use slimcluster::Cluster;
 use slimcluster::testing::TestCluster;
 use slimcluster_harness::eventually;
-use slimcluster_queue::{NewJob, Queue, QueueError, Queues, Schedules};
+use slimcluster_queue::{Job, JobError, NewJob, Queue, QueueError, Queues, Schedules};
 
-use super::{Desk, HOUR, PATIENCE, start_queues, until};
+use super::{Desk, HOUR, PATIENCE, soon, start_queues, until};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -66,7 +66,7 @@ async fn a_schedule_is_set_replaced_listed_and_removed_on_any_node() {
     test.advance(DAY).await.unwrap();
     assert_eq!(desk.finish(1).await, [2]);
 
-    settled(&test, 3).await;
+    settled(&test, 4).await;
     test[1].1.remove("acme").await.unwrap();
     settled(&test, 0).await;
 
@@ -95,7 +95,8 @@ async fn a_new_leader_deletes_the_keys_that_the_last_one_has_left() {
     let test = start(3).await;
     test[0].1.set("stays", &daily(test.node(0), 0), 1).await.unwrap();
     let kv = test.node(0).kv();
-    let left = ["schedule", "cron", "run"].map(|kind| format!("slimcluster/{kind}/slimcluster/queue/jobs/gone"));
+    let left = ["schedule", "cron", "run", "job"].map(|kind| format!("slimcluster/{kind}/slimcluster/queue/jobs/gone"));
+    kv.put(&left[3], "1 1").await.unwrap();
     kv.put(&left[0], "1 done").put(&left[1], "").put(&left[2], "").put("slimcluster/cron/jobs/own", "").await.unwrap();
     let next = test.node((test.ready().await.unwrap() + 1) % 3);
     eventually(PATIENCE, "another leader", async || next.transfer_leadership(next.node_name()).await.ok()).await;
@@ -146,6 +147,127 @@ async fn wrong_schedules_are_refused_and_queues_keep_theirs_apart() {
     eventually(PATIENCE, "three cron jobs", begun).await;
 }
 
+/// The metric of a schedule on this node, in seconds.
+fn overdue(node: &Cluster, name: &str) -> Option<u64> {
+    let series = format!("slimcluster_task_overdue_seconds{{task=\"slimcluster/queue/jobs/{name}\"}} ");
+    node.metrics().to_string().lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
+}
+
+/// Lets a day pass, and waits until the leader has run a cron job for that day.
+async fn next_day(test: &mut Test) {
+    let (sender, mut runs) = tokio::sync::mpsc::unbounded_channel();
+    let name = format!("day {}", test.node(0).wall_time().0);
+    let schedule = |node: &Cluster| {
+        let sender = sender.clone();
+        node.schedule(&name, &daily(node, 59), move |_| std::future::ready(sender.send(()).map_err(Into::into)))
+    };
+    let tasks: Vec<_> = test.nodes().map(|node| schedule(node).unwrap()).collect();
+    test.advance(DAY).await.unwrap();
+    soon(runs.recv()).await;
+    for task in tasks {
+        task.remove().await.unwrap();
+    }
+}
+
+/// Whether the due time of a job is the last one that has passed.
+fn is_of_today(test: &Test, job: &Job<u32>) -> bool {
+    let due = job.due.unwrap().duration_since(UNIX_EPOCH).unwrap();
+    assert_eq!(due.as_micros() % 3_600_000_000, 0);
+    Duration::from_micros(test.node(0).wall_time().0) - due < DAY
+}
+
+#[tokio::test]
+async fn a_run_waits_for_the_last_job_also_after_a_failover_and_then_has_the_last_due_time() {
+    let (mut test, mut desk) = (start(3).await, Desk::new());
+    desk.work(&test[0].0, 8);
+    test[0].1.set("acme", &daily(test.node(0), 0), NewJob::new(1).key("tenant")).await.unwrap();
+    settled(&test, 3).await;
+    test.advance(DAY).await.unwrap();
+    let first = desk.next().await;
+    assert!(is_of_today(&test, &first.job));
+    settled(&test, 4).await;
+
+    // The key has no limit, so the tenant's other jobs still start.
+    test[0].0.push(NewJob::new(2).key("tenant")).await.unwrap();
+    let other = desk.next().await;
+    assert_eq!((other.job.due, other.end(Ok(()))), (None, 2));
+
+    // The idempotency key of the job expires meanwhile.
+    next_day(&mut test).await;
+    let next = test.node((test.ready().await.unwrap() + 1) % 3);
+    eventually(PATIENCE, "another leader", async || next.transfer_leadership(next.node_name()).await.ok()).await;
+    next_day(&mut test).await;
+    next_day(&mut test).await;
+    assert!(test.nodes().all(|node| overdue(node, "acme").unwrap() > 2 * DAY.as_secs()));
+    assert_eq!(test[0].0.jobs(None, 10).await.unwrap().len(), 1);
+
+    let due = first.job.due;
+    first.end(Err(JobError::retry_after(Duration::ZERO, "once more")));
+    let retry = desk.next().await;
+    assert_eq!((retry.is(), retry.job.due), ((1, 2), due));
+    // A dead job is in nobody's way.
+    retry.end(Err(JobError::give_up("no")));
+    let second = desk.next().await;
+    assert!(is_of_today(&test, &second.job));
+    second.end(Ok(()));
+    let counts = until(&test[0].0, |counts| counts.finished == 2).await;
+    assert_eq!((counts.ready, counts.running, counts.dead), (0, 0, 1));
+}
+
+#[tokio::test]
+async fn a_job_with_a_higher_concurrency_overlaps_but_does_not_pile_up() {
+    let (mut test, mut desk) = (start(1).await, Desk::new());
+    desk.work(&test[0].0, 8);
+    test[0].1.set("acme", &daily(test.node(0), 0), NewJob::new(1).key("tenant").concurrency(2)).await.unwrap();
+    settled(&test, 3).await;
+    let mut running = Vec::new();
+    for _ in 0..2 {
+        test.advance(DAY).await.unwrap();
+        running.push(desk.next().await);
+    }
+    for _ in 0..3 {
+        next_day(&mut test).await;
+    }
+    let counts = until(&test[0].0, |counts| counts.ready > 0).await;
+    assert_eq!((counts.running, counts.ready), (2, 1));
+}
+
+#[tokio::test]
+async fn a_job_without_a_note_holds_up_the_next_run_too() {
+    let mut test = start(1).await;
+    test[0].1.set("acme", &daily(test.node(0), 0), 1).await.unwrap();
+    settled(&test, 3).await;
+    test.advance(DAY).await.unwrap();
+    settled(&test, 4).await;
+    // A leader of release 0.1.8 writes none.
+    test.node(0).kv().delete("slimcluster/job/slimcluster/queue/jobs/acme").await.unwrap();
+    test.advance(HOUR).await.unwrap();
+    assert!(overdue(test.node(0), "acme").unwrap() >= HOUR.as_secs());
+}
+
+#[tokio::test]
+async fn a_schedule_is_late_while_its_job_waits_and_the_metrics_name_only_a_hundred() {
+    let (mut test, mut desk) = (start(1).await, Desk::new());
+    let names: Vec<String> = (0..120).map(|number| format!("tenant {number:03}")).collect();
+    for name in &names {
+        test[0].1.set(name, &daily(test.node(0), 0), 1).await.unwrap();
+    }
+    let kv = test.node(0).kv();
+    eventually(PATIENCE, "all plans", async || kv.list("slimcluster/cron/").await.unwrap().len() == 120).await;
+    assert_eq!((overdue(test.node(0), &names[99]), overdue(test.node(0), &names[119])), (Some(0), None));
+
+    // This is `slimcluster run`.
+    kv.put("slimcluster/run/slimcluster/queue/jobs/tenant 119", "").await.unwrap();
+    until(&test[0].0, |counts| counts.ready == 1).await;
+    test.advance(HOUR).await.unwrap();
+    assert!(overdue(test.node(0), &names[119]).unwrap() >= HOUR.as_secs());
+    assert_eq!(test.node(0).metrics().to_string().matches("{task=").count(), 300);
+
+    desk.work(&test[0].0, 1);
+    let _running = desk.next().await;
+    assert_eq!(overdue(test.node(0), &names[119]), None);
+}
+
 /// SplitMix64.
 struct Random(u64);
 
@@ -168,6 +290,15 @@ async fn fail_over(test: &mut Test, random: &mut Random) {
     test.restart(leader).await.unwrap();
 }
 
+/// Cancels all jobs, and returns their keys and payloads.
+async fn take(queue: &Queue<u32>) -> Vec<(String, u32)> {
+    let jobs = eventually(PATIENCE, "the jobs", async || queue.jobs(None, 1_000).await.ok()).await;
+    for job in &jobs {
+        eventually(PATIENCE, "a cancellation", async || queue.cancel(job.id).await.ok()).await;
+    }
+    jobs.iter().map(|job| (job.key.clone().unwrap(), job.payload().unwrap())).collect()
+}
+
 /// Each day changes some schedules, and has one due time for each. The seed chooses the changes and the failovers, and
 /// the threads choose the rest. `SCHEDULE_SEED` gives another one.
 #[tokio::test(flavor = "multi_thread")]
@@ -176,7 +307,7 @@ async fn changes_and_failovers_neither_lose_nor_double_a_job() {
     let (mut test, mut random) = (start(3).await, Random(seed));
     let crons = [0, 1, 2].map(|minute| daily(test.node(0), minute));
     // The payload of each schedule, and the key and the payload of each job so far.
-    let (mut live, mut expected) = (BTreeMap::new(), Vec::new());
+    let (mut live, mut expected, mut found) = (BTreeMap::new(), Vec::new(), Vec::new());
     for day in 0..6 {
         for change in 0..12 {
             let (name, payload) = (format!("tenant {}", random.below(16)), 100 * day + change);
@@ -197,7 +328,9 @@ async fn changes_and_failovers_neither_lose_nor_double_a_job() {
         fail_over(&mut test, &mut random).await;
         expected.extend(live.clone());
         expected.sort();
-        until(&test[0].0, |counts| counts.ready >= expected.len() as u64).await;
+        until(&test[0].0, |counts| counts.ready >= live.len() as u64).await;
+        // The next runs wait for these jobs.
+        found.extend(take(&test[0].0).await);
     }
     // No job can follow once all keys are gone.
     for name in live.keys() {
@@ -205,9 +338,7 @@ async fn changes_and_failovers_neither_lose_nor_double_a_job() {
     }
     fail_over(&mut test, &mut random).await;
     settled(&test, 0).await;
-    let list = async || test[0].0.jobs(None, 1_000).await.ok();
-    let jobs = eventually(PATIENCE, "the jobs", list).await;
-    let mut found: Vec<_> = jobs.iter().map(|job| (job.key.clone().unwrap(), job.payload().unwrap())).collect();
+    found.extend(take(&test[0].0).await);
     found.sort();
     assert_eq!(found, expected, "seed {seed}");
 }
