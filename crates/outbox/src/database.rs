@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slimcluster::Result;
 use slimcluster_queue::internal::JobText;
-use slimcluster_queue::{NewJob, Queue, QueueError};
+use slimcluster_queue::{NewJob, Queue, QueueError, Schedules};
 use slimcluster_sqlite::{Database, Params, SqlError, Statement, Transaction, Value};
 
 use crate::table::{Boxed, INSERT, Sql, param_of};
@@ -64,6 +64,50 @@ pub fn push<J: Serialize + DeserializeOwned>(
 ) -> Result<(), SqlError> {
     // `None` keeps the default size limit of the queue, because there is no handle that could name another.
     tx.execute(INSERT, [param_of(&JobText::new(queue, job, None).map_err(refusal)?)]).map(drop)
+}
+
+/// Returns the statement that sets a stored schedule, for [`Database::transaction`].
+///
+/// # Errors
+/// Like [`set_schedule_param`](crate::set_schedule_param), as a [refusal](SqlError::refusal).
+pub fn set_schedule_statement<J: Serialize + DeserializeOwned>(
+    schedules: &Schedules<J>,
+    name: &str,
+    cron: &str,
+    job: impl Into<NewJob<J>>,
+) -> Result<Statement, SqlError> {
+    Statement::new(INSERT, [crate::set_schedule_param(schedules, name, cron, job).map_err(refusal)?])
+}
+
+/// Returns the statement that removes a stored schedule, for [`Database::transaction`].
+///
+/// # Errors
+/// Like [`remove_schedule_param`](crate::remove_schedule_param), as a [refusal](SqlError::refusal).
+pub fn remove_schedule_statement<J>(schedules: &Schedules<J>, name: &str) -> Result<Statement, SqlError> {
+    Statement::new(INSERT, [crate::remove_schedule_param(schedules, name).map_err(refusal)?])
+}
+
+/// Sets a stored schedule within a typed [`Command`](slimcluster_sqlite::Command), in the queue of this name. It runs
+/// only if the nodes call [`Queue::stored_schedules`] for that queue.
+///
+/// # Errors
+/// A name, the expression or the job is invalid, or the outbox is full. Nothing has changed.
+pub fn set_schedule<J: Serialize + DeserializeOwned>(
+    tx: &mut Transaction<'_>,
+    queue: &str,
+    name: &str,
+    cron: &str,
+    job: NewJob<J>,
+) -> Result<(), SqlError> {
+    tx.execute(INSERT, [param_of(&JobText::set_schedule_in(queue, name, cron, job).map_err(refusal)?)]).map(drop)
+}
+
+/// Removes a stored schedule within a typed [`Command`](slimcluster_sqlite::Command), from the queue of this name.
+///
+/// # Errors
+/// A name is invalid, or the outbox is full. Nothing has changed.
+pub fn remove_schedule(tx: &mut Transaction<'_>, queue: &str, name: &str) -> Result<(), SqlError> {
+    tx.execute(INSERT, [param_of(&JobText::remove_schedule_in(queue, name).map_err(refusal)?)]).map(drop)
 }
 
 fn refusal(error: QueueError) -> SqlError {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slimcluster::Result;
 use slimcluster_queue::internal::JobText;
-use slimcluster_queue::{NewJob, Queue, QueueError};
+use slimcluster_queue::{NewJob, Queue, QueueError, Schedules};
 use slimcluster_vfs::{Cause, Commits, DatabaseFile, Failure};
 
 use crate::table::{Boxed, Sql, param_of};
@@ -41,6 +41,30 @@ pub fn param<J: Serialize + DeserializeOwned>(
     Ok(param_of(&JobText::for_queue(queue, job.into())?))
 }
 
+/// Returns the parameter with which [`INSERT`](crate::INSERT) sets a stored schedule, like [`Schedules::set`].
+///
+/// The change takes effect soon after the commit, exactly once. It keeps its order among the other changes and the jobs
+/// that this database has for the queue. All databases share the names of a queue's schedules.
+///
+/// # Errors
+/// Like [`Schedules::set`], or the queue is [within](Queue::within) your own state machine.
+pub fn set_schedule_param<J: Serialize + DeserializeOwned>(
+    schedules: &Schedules<J>,
+    name: &str,
+    cron: &str,
+    job: impl Into<NewJob<J>>,
+) -> Result<String, QueueError> {
+    Ok(param_of(&JobText::set_schedule(schedules, name, cron, job.into())?))
+}
+
+/// Like [`set_schedule_param`], for [`Schedules::remove`].
+///
+/// # Errors
+/// The name is invalid, or the queue is [within](Queue::within) your own state machine.
+pub fn remove_schedule_param<J>(schedules: &Schedules<J>, name: &str) -> Result<String, QueueError> {
+    Ok(param_of(&JobText::remove_schedule(schedules, name)?))
+}
+
 /// Pushes a job in a transaction of sqlx. It is a macro, so that the program alone chooses the version of sqlx.
 ///
 /// ```ignore
@@ -51,11 +75,44 @@ pub fn param<J: Serialize + DeserializeOwned>(
 /// A `sqlx::Error`, as for your other statements. Its variant `Encode` has the errors of [`param`].
 #[macro_export]
 macro_rules! sqlx_push {
-    ($executor:expr, $queue:expr, $job:expr $(,)?) => {{
-        let param = $crate::param($queue, $job).map_err(|error| sqlx::Error::Encode(error.into()));
+    (@insert $executor:expr, $param:expr) => {{
+        let param = $param.map_err(|error| sqlx::Error::Encode(error.into()));
         let executor = $executor;
         async move { sqlx::query($crate::INSERT).bind(param?).execute(executor).await.map(drop) }
     }};
+    ($executor:expr, $queue:expr, $job:expr $(,)?) => {
+        $crate::sqlx_push!(@insert $executor, $crate::param($queue, $job))
+    };
+}
+
+/// Sets a stored schedule in a transaction of sqlx, as [`set_schedule_param`] describes it.
+///
+/// ```ignore
+/// slimcluster_outbox::sqlx_set_schedule!(&mut *tx, &schedules, "acme", "0 3 * * *", report).await?;
+/// ```
+///
+/// # Errors
+/// Like [`sqlx_push!`], with the errors of [`set_schedule_param`].
+#[macro_export]
+macro_rules! sqlx_set_schedule {
+    ($executor:expr, $schedules:expr, $name:expr, $cron:expr, $job:expr $(,)?) => {
+        $crate::sqlx_push!(@insert $executor, $crate::set_schedule_param($schedules, $name, $cron, $job))
+    };
+}
+
+/// Removes a stored schedule in a transaction of sqlx.
+///
+/// ```ignore
+/// slimcluster_outbox::sqlx_remove_schedule!(&mut *tx, &schedules, "acme").await?;
+/// ```
+///
+/// # Errors
+/// Like [`sqlx_push!`], with the errors of [`remove_schedule_param`].
+#[macro_export]
+macro_rules! sqlx_remove_schedule {
+    ($executor:expr, $schedules:expr, $name:expr $(,)?) => {
+        $crate::sqlx_push!(@insert $executor, $crate::remove_schedule_param($schedules, $name))
+    };
 }
 
 /// Runs the relay's SQL on a [`DatabaseFile`].

@@ -23,6 +23,7 @@
 //! * [`Outbox`]: starts the relay.
 //! * `statement`, `statement_for_each` and `push`: the calls for a `Database`.
 //! * [`sqlx_push!`]: the call for sqlx. Other drivers use [`INSERT`] and [`param`].
+//! * [`set_schedule_param`]: changes a stored schedule in a transaction. Each API above has such a call.
 //! * `docs/use/queues.md` in the repository: queues and the outbox, with the call for each driver.
 
 #![warn(missing_docs)]
@@ -37,7 +38,10 @@ mod relay;
 mod table;
 
 #[cfg(feature = "database")]
-pub use database::{push, statement, statement_for_each};
-pub use driver::param;
+pub use database::{
+    push, remove_schedule, remove_schedule_statement, set_schedule, set_schedule_statement, statement,
+    statement_for_each,
+};
+pub use driver::{param, remove_schedule_param, set_schedule_param};
 pub use outbox::Outbox;
 pub use table::INSERT;

@@ -13,7 +13,9 @@ use serde_json::json;
 use slimcluster::Result;
 use slimcluster_queue::internal::{JobText, Pending};
 
-/// The statement that pushes a job with a driver. Its only parameter is the text from [`param`](crate::param).
+/// The statement that pushes a job or changes a schedule with a driver. Its only parameter is the text from
+/// [`param`](crate::param), [`set_schedule_param`](crate::set_schedule_param) or
+/// [`remove_schedule_param`](crate::remove_schedule_param).
 pub const INSERT: &str = "\
     INSERT INTO slimcluster_outbox (queue, position, bytes, options, payload) \
     SELECT head ->> 0, (SELECT coalesce(max(position), 0) + 1 FROM slimcluster_outbox WHERE queue = head ->> 0), \

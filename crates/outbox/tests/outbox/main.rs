@@ -3,6 +3,8 @@
 #[cfg(feature = "database")]
 mod database;
 mod driver;
+#[cfg(feature = "database")]
+mod schedules;
 
 use std::time::Duration;
 
