@@ -30,7 +30,7 @@ use crate::{NewJob, Pushed, Queue, QueueError, Queues};
 /// The most receipts that one call deletes. It is more than one batch of pushes adds, so that a backlog shrinks.
 const FORGOTTEN_MAX: usize = 8 * BATCH_MAX;
 
-/// A validated job, or a change of a schedule, as text for a row of an outbox. Every later release can read these texts.
+/// A validated job or change of a schedule as text, for a row of an outbox. Every later release can read these texts.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct JobText {
@@ -53,7 +53,7 @@ pub struct Pending {
 }
 
 /// The column `options`: those of the job, the size limit of its queue if that is not the default, and the change of a
-/// schedule. Release 0.1.8 cannot decode a list of three, so it leaves such a row in the table, and pushes no job for it.
+/// schedule. Release 0.1.8 cannot decode a list of three, so it leaves such a row in the table, and pushes nothing.
 #[derive(Deserialize)]
 struct RowOptions(Options, Option<u64>, #[serde(default)] Option<ScheduleChange>);
 

@@ -1,8 +1,9 @@
 //! The last job of each stored schedule, for which the next run waits. So the runs neither overlap nor pile up, and
 //! the job's own key, concurrency and unique name stay free for the user.
 //!
-//! After a push, the leader writes `JOB_ID DUE` into a key, the *note*. `DUE` counts microseconds. The job's idempotency
-//! key says the same for a shorter time. It covers a leader that fails before the note, or that has release 0.1.8.
+//! After a push, the leader writes `JOB_ID DUE` into a key, the *note*. `DUE` counts microseconds. The job's
+//! idempotency key says the same for a shorter time. It covers a leader that fails before the note, or that has release
+//! 0.1.8.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -2,8 +2,8 @@
 //!
 //! The receipts of these rows are in the key-value store, so that one write changes a schedule and stores its receipt.
 //! Otherwise a repeated row could bring a removed schedule back, or undo a later change. The key
-//! `slimcluster/receipts/OWNER/QUEUE` has a hash of each such row's token, and `OWNER` is a hash, too. The *owner* names
-//! the outbox, and is also stored in each definition that it sets.
+//! `slimcluster/receipts/OWNER/QUEUE` has a hash of each such row's token, and `OWNER` is a hash, too. The *owner*
+//! names the outbox, and is also stored in each definition that it sets.
 
 use std::collections::BTreeSet;
 
@@ -178,7 +178,7 @@ pub async fn schedule_owners(queues: &Queues) -> Result<BTreeSet<String>, QueueE
     Ok(queues.cluster().kv().list(DEFINITION_PREFIX).await?.iter().filter_map(owner_of).collect())
 }
 
-/// Removes all schedules and receipts of an outbox, in all queues. The jobs stay. Its relay must have ended for good,
+/// Removes all schedules and receipts of an outbox, in all queues. The jobs stay. Its relay must never run again,
 /// because a row without its receipt would be applied again.
 ///
 /// # Errors
