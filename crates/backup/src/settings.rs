@@ -276,7 +276,7 @@ fn read_key_file(file: &str) -> Result<Vec<Key>, String> {
     if Key::list(file).is_ok() {
         return Err(format!("this is a key, not the path of a file: use {KEY}"));
     }
-    Key::list(&settings::text_in(&settings::path(file)?)?)
+    Key::list(&slimcluster::internal::text_in(&settings::path(file)?)?)
 }
 
 fn checked_keys(origin: &str, keys: Result<Vec<Key>, String>) -> Result<Vec<Key>, StartError> {

@@ -155,7 +155,8 @@ impl Backups {
         })
     }
 
-    /// Lists the moments that the shipped log reaches. This finds missing objects, but does not read them.
+    /// Lists the moments that the shipped log reaches. This finds missing objects, but only
+    /// [`Backups::verify_log`] reads them.
     ///
     /// # Errors
     /// [`BackupError::Place`].

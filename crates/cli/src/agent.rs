@@ -4,7 +4,8 @@
 use axum::Router;
 use axum::http::StatusCode;
 use clap::Args;
-use slimcluster::settings::{self, unless_empty, variables};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings::{self, variables};
 use slimcluster::{ClusterBuilder, Extension, StartError, internal};
 use slimcluster_backup::{Backups, variables as backup};
 use slimcluster_options::{Options, Timing};

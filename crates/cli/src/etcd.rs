@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use slimcluster::StartError;
-use slimcluster::settings::{self, unless_empty};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings;
 use slimcluster_etcd::{Endpoint, ImportError, Imported, Server, ServerBuilder};
 
 use crate::node::Failure;

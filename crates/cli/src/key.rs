@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use slimcluster::internal;
-use slimcluster::settings::{self, unless_empty, variables};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings::{self, variables};
 use slimcluster_seal::{Key, KeyName, Scope};
 
 /// Returns a new random cluster key as text, and its short name, which logs and the status show instead of the key.

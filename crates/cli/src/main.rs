@@ -38,7 +38,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use slimcluster::settings::{self, unless_empty, variables};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings::{self, variables};
 use slimcluster_options::Options;
 use slimcluster_options::internal::explained;
 use slimcluster_seal::Scope;

@@ -10,7 +10,7 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use slimcluster::settings::unless_empty;
+use slimcluster::internal::unless_empty;
 use slimcluster_seal::Scope;
 use ureq::http::{Request, Response};
 use ureq::{Agent, AsSendBody, Body, Timeout};

@@ -12,6 +12,7 @@
 //! | 7 | 0.1.5 and later, in the same way, before the first secret | as before |
 //! | 8 | 0.1.6 and later, in the same way, for a `HUMAN_READABLE` machine | as before; codec 7 is for that machine |
 //! | 9 | 0.1.8 and later, in the same way, before the first compaction of the keys | as before |
+//! | 10 | 0.1.9 and later, in the same way, for the catalog of databases | as before |
 //!
 //! Some terms: a *fenced* command carries the fencing token of a hold. The effect of an *engine-free* command does not
 //! depend on the software that stores its on-disk state machine, such as the version of SQLite. A *machine entry* is a
@@ -48,8 +49,10 @@ pub const FORMAT_SECRETS: u32 = 7;
 pub const FORMAT_HUMAN_READABLE: u32 = 8;
 /// The same for a log that may compact the history of the keys. It includes version 8.
 pub const FORMAT_COMPACTED: u32 = 9;
+/// The same for a log with a catalog of databases. It includes version 9.
+pub const FORMAT_CATALOG: u32 = 10;
 /// This build reads all versions up to this one.
-pub const FORMAT_MAX: u32 = FORMAT_COMPACTED;
+pub const FORMAT_MAX: u32 = FORMAT_CATALOG;
 
 /// The facts that only a log of version 6 or later has: its requested version, and the offset of its last recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -21,7 +21,8 @@ use std::sync::OnceLock;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use slimcluster::settings::{self, unless_empty, variables};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings::{self, variables};
 use slimcluster::{ClusterBuilder, StartError};
 use tracing_subscriber::EnvFilter;
 
@@ -90,7 +91,7 @@ pub struct Options {
     /// See [`variables::NAME`].
     #[arg(help = variables::NAME.help())]
     #[arg(long, env = unless_empty(variables::NAME.name), value_parser = variables::NAME.parse)]
-    #[arg(default_value_t = settings::host_name().unwrap_or_default(), hide_default_value = true)]
+    #[arg(default_value_t = slimcluster::internal::host_name().unwrap_or_default(), hide_default_value = true)]
     pub name: String,
     /// See [`variables::CLUSTER`].
     #[arg(help = variables::CLUSTER.help())]
@@ -230,7 +231,7 @@ impl Options {
         Ok(())
     }
 
-    /// The node that the options describe.
+    /// The node that the options describe. A command line of your own calls [`Options::builder_with`] instead.
     ///
     /// # Errors
     /// The options contradict each other, or one of them is wrong.

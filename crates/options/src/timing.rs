@@ -7,7 +7,8 @@
 //! values stay text here, because the library parses them together: their limits depend on each other.
 
 use clap::Args;
-use slimcluster::settings::{self, unless_empty, variables};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings::{self, variables};
 
 /// The variables of the fields of [`Timing`], in their order.
 pub(crate) const NAMES: [&str; 5] = [

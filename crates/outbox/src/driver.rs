@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use slimcluster::Result;
 use slimcluster_queue::internal::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError, Schedules};
+use slimcluster_vfs::direct;
 use slimcluster_vfs::{Cause, Commits, DatabaseFile, Failure};
 
 use crate::table::{Boxed, Sql, param_of};
@@ -117,7 +118,7 @@ macro_rules! sqlx_remove_schedule {
 
 /// Runs the relay's SQL on a [`DatabaseFile`].
 pub(crate) struct Driver {
-    name: String,
+    db: DatabaseFile,
     /// Signals each commit to the database.
     commits: Commits,
     /// The connection for writes and linearizable reads.
@@ -136,7 +137,7 @@ impl Driver {
     pub fn new(db: &DatabaseFile) -> Self {
         let lazy = |uri| Arc::new(LazyConnection { uri, connection: Mutex::new(None) });
         Driver {
-            name: db.name().to_owned(),
+            db: direct::unowned(db),
             commits: db.commits(),
             linearizable: lazy(db.linearizable().uri()),
             local: lazy(db.local().uri()),
@@ -146,7 +147,15 @@ impl Driver {
 
 impl Sql for Driver {
     fn name(&self) -> &str {
-        &self.name
+        self.db.name()
+    }
+
+    fn creation(&self) -> Option<u64> {
+        direct::creation(&self.db)
+    }
+
+    fn is_removed(&self) -> bool {
+        direct::is_removed(&self.db)
     }
 
     fn query(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<Vec<String>>> {

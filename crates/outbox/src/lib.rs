@@ -20,7 +20,7 @@
 //! *relay*, which is a task on the leader, moves that row to its queue.
 //!
 //! Where to read on:
-//! * [`Outbox`]: starts the relay.
+//! * [`Outbox`]: starts the relay. [`Outboxes`] does so for the databases of all tenants.
 //! * `statement`, `statement_for_each` and `push`: the calls for a `Database`.
 //! * [`sqlx_push!`]: the call for sqlx. Other drivers use [`INSERT`] and [`param`].
 //! * [`set_schedule_param`]: changes a stored schedule in a transaction. Each API above has such a call.
@@ -28,10 +28,12 @@
 
 #![warn(missing_docs)]
 
-// From the top: `outbox` starts the `relay`. `table` has the SQL, and runs it through `database` or `driver`.
+// From the top: `outbox` starts a `relay`, or the `dispatcher` of many. `table` has the SQL, and runs it through
+// `database` or `driver`.
 // `queue/src/intake.rs` makes each push of the relay count exactly once.
 #[cfg(feature = "database")]
 mod database;
+mod dispatcher;
 mod driver;
 mod outbox;
 mod relay;
@@ -43,5 +45,5 @@ pub use database::{
     statement_for_each,
 };
 pub use driver::{param, remove_schedule_param, set_schedule_param};
-pub use outbox::Outbox;
+pub use outbox::{Outbox, Outboxes};
 pub use table::INSERT;

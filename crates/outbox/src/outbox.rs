@@ -5,12 +5,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster::Hold;
 use slimcluster::{Result, TaskError};
 use slimcluster_queue::Queues;
 use slimcluster_vfs::DatabaseFile;
+use slimcluster_vfs::direct;
 
+use crate::dispatcher::Dispatcher;
 use crate::driver::{Driver, is_lock_taken};
-use crate::relay;
+use crate::relay::Relay;
 use crate::table::Table;
 
 /// The pause before `ready` tries again to get the write lock.
@@ -54,13 +57,21 @@ impl Outbox {
     /// Like `Outbox::start`, for a program that has only a driver. Call it after [`DatabaseFile::import`], which needs
     /// an empty database.
     ///
+    /// From the first call on, this node serves the outboxes of all databases while it leads. A program that opens
+    /// all its databases late calls [`Outboxes::start`] at its start instead.
+    ///
     /// # Errors
-    /// This node has started the outbox of this database already, or is stopping.
+    /// The node is stopping.
     ///
     /// # Panics
     /// If it is called outside a tokio runtime.
     pub fn start_on_file(db: &DatabaseFile, queues: &Queues) -> Result<Outbox, TaskError> {
-        Outbox::start_relay(Table(Arc::new(Driver::new(db))), queues)
+        let table = Table(Arc::new(Driver::new(db)));
+        if direct::is_wrapped(db) {
+            return Outbox::start_relay(table, queues);
+        }
+        Dispatcher::start(queues)?.add(db);
+        Ok(Outbox { table })
     }
 
     /// Creates the table of the outbox, unless it exists. Call it before the first transaction with a job, and after an
@@ -79,13 +90,47 @@ impl Outbox {
         }
     }
 
+    /// A `Database` has a leader task of its own.
     fn start_relay(table: Table, queues: &Queues) -> Result<Outbox, TaskError> {
         let name = table.relay_name();
         let own_table = table.clone();
         let own_queues = queues.clone();
-        let task = move |hold| relay::run(own_table.clone(), own_queues.clone(), hold);
+        let task = move |hold: Hold| {
+            let relay = Relay::new(own_table.clone(), own_queues.clone(), hold.clone(), true);
+            // This relay never ends, so the only result is the loss of the hold.
+            async move { hold.run(relay.run()).await.or(Ok(())) }
+        };
         queues.cluster().run_on_leader(name, task)?;
         Ok(Outbox { table })
+    }
+}
+
+/// The outboxes of all databases, for a program with a database for each tenant. Clones are cheap.
+///
+/// The leader moves the jobs of each database that has an outbox, whichever node has opened it. Removing a database
+/// ends its relay, drops its waiting rows, and removes the schedules that its outbox has set.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Outboxes {}
+
+impl Outboxes {
+    /// Starts the leader task, and returns immediately. Call it on every node, at the start.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn start(queues: &Queues) -> Result<Self, TaskError> {
+        Dispatcher::start(queues).map(|_| Outboxes {})
+    }
+
+    /// Like [`Outbox::ready`], for one database. Call it in the migration of a tenant.
+    ///
+    /// # Errors
+    /// Like `Outbox::ready`.
+    pub async fn ready(&self, db: &DatabaseFile) -> Result<()> {
+        Outbox { table: Table(Arc::new(Driver::new(db))) }.ready().await
     }
 }
 

@@ -27,8 +27,11 @@ use crate::table::{BATCH_ROWS_MAX, Table};
 /// The pause after a failure. Each refused push costs an entry of the log.
 const PAUSE: Duration = Duration::from_secs(1);
 
-struct Relay {
+pub(crate) struct Relay {
     table: Table,
+    /// The program has started this outbox on this node. Otherwise the relay creates no table.
+    is_named: bool,
+    last_reason: Option<String>,
     queues: Queues,
     hold: Hold,
     blocked: BTreeMap<String, Blocked>,
@@ -50,40 +53,81 @@ struct RelayStats {
     failures: AtomicU64,
 }
 
-/// Runs until the hold is lost.
-pub(crate) async fn run(table: Table, queues: Queues, hold: Hold) -> Result<(), BoxError> {
-    let name = table.0.name().to_owned();
-    let stats = Arc::<RelayStats>::default();
-    let shown = Arc::clone(&stats);
-    let _shown = queues.cluster().show_table(RelayStats::table(), move || vec![(name.clone(), shown.row())]);
-    let relay = Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), stats, problem: None };
-    // The relay never returns, so the only result is the loss of the hold.
-    let _ = hold.run(relay.run()).await;
-    Ok(())
+/// The result of a round.
+#[derive(PartialEq, Eq)]
+enum Round {
+    HasMoved,
+    /// The outbox has no row, or only blocked ones.
+    Idle,
+    /// The database is removed, or has no outbox.
+    Ended,
 }
 
 impl Relay {
-    /// Retries after errors itself, because a leader task that returns an error would pause for up to a minute.
-    async fn run(mut self) {
-        let mut last_reason = None;
+    pub fn new(table: Table, queues: Queues, hold: Hold, is_named: bool) -> Self {
+        let (blocked, stats) = Default::default();
+        Relay { table, is_named, last_reason: None, queues, hold, blocked, stats, problem: None }
+    }
+
+    /// Runs as long as the database has an outbox. It retries after errors itself, because a leader task that returns
+    /// an error would pause for up to a minute.
+    pub async fn run(mut self) {
+        let (name, stats) = (self.table.0.name().to_owned(), Arc::clone(&self.stats));
+        let _shown = self.queues.cluster().show_table(RelayStats::table(), move || vec![(name.clone(), stats.row())]);
         loop {
-            let reason = self.round().await.err().map(|error| error.to_string());
-            if let Some(reason) = &reason {
-                self.note_failure(None, reason, last_reason.as_ref());
-                // A single failure is usual during an election.
-                if last_reason.is_some() {
-                    self.report(Some(reason.clone()));
-                }
-                sleep(PAUSE).await;
-            }
-            last_reason = reason;
+            let result = match self.round().await {
+                Ok(Round::Ended) => return,
+                Ok(Round::Idle) => self.wait_for_work().await,
+                moved => moved.map(drop),
+            };
+            self.pause_after_failure(result).await;
         }
     }
 
-    /// Moves one batch for each queue that has rows, or waits until one has.
-    async fn round(&mut self) -> slimcluster::Result<()> {
-        // This also catches up with the cluster, so that the round sees no row that is already deleted.
-        self.table.create().await?;
+    /// Runs until the outbox is empty. It drops `turn` after the first round, so that a long or blocked outbox does not
+    /// hold up those of other databases.
+    pub async fn run_until_idle(mut self, turn: impl Send) {
+        let mut turn = Some(turn);
+        loop {
+            let round = self.round().await;
+            drop(turn.take());
+            let result = match round {
+                Ok(Round::Ended) => return,
+                Ok(Round::Idle) if self.blocked.is_empty() => return,
+                Ok(Round::Idle) => self.wait_for_work().await,
+                moved => moved.map(drop),
+            };
+            self.pause_after_failure(result).await;
+        }
+    }
+
+    async fn pause_after_failure(&mut self, result: slimcluster::Result<()>) {
+        let reason = result.err().filter(|_| !self.table.0.is_removed()).map(|error| error.to_string());
+        let last_reason = std::mem::replace(&mut self.last_reason, reason.clone());
+        if let Some(reason) = reason {
+            self.note_failure(None, &reason, last_reason.as_ref());
+            // A single failure is usual during an election.
+            if last_reason.is_some() {
+                self.report(Some(reason));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Moves one batch for each queue that has rows.
+    async fn round(&mut self) -> slimcluster::Result<Round> {
+        if self.table.0.is_removed() {
+            return Ok(Round::Ended);
+        }
+        // Both ways catch up with the cluster, so that the round sees no row that is already deleted.
+        if self.is_named {
+            self.table.create().await?;
+        } else {
+            self.table.0.catch_up().await?;
+            if !self.table.exists().await? {
+                return Ok(Round::Ended);
+            }
+        }
         let mut waiting = self.table.waiting().await?;
         self.blocked.retain(|queue, _| waiting.iter().any(|rows| rows.queue == *queue));
         self.stats.waiting.store(waiting.iter().map(|rows| rows.rows).fold(0, u64::saturating_add), Relaxed);
@@ -93,18 +137,20 @@ impl Relay {
 
         waiting.retain(|rows| self.blocked.get(&rows.queue).is_none_or(|blocked| blocked.retry_at <= Instant::now()));
         if waiting.is_empty() {
-            return self.wait_for_work().await;
+            return Ok(Round::Idle);
         }
         for queue in waiting.into_iter().map(|rows| rows.queue) {
             let last_reason = self.blocked.remove(&queue).map(|blocked| blocked.reason);
             // Retry a blocked queue with one row only, because its push will probably fail again.
-            if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await {
+            if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await
+                && !self.table.0.is_removed()
+            {
                 let reason = error.to_string();
                 self.note_failure(Some(&queue), &reason, last_reason.as_ref());
                 self.blocked.insert(queue, Blocked { retry_at: Instant::now() + PAUSE, reason });
             }
         }
-        Ok(())
+        Ok(Round::HasMoved)
     }
 
     /// Waits until an unblocked queue has a row, or a blocked one is due for a retry.

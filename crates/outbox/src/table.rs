@@ -53,12 +53,24 @@ pub(crate) const BATCH_ROWS_MAX: usize = 256;
 /// One batch has no further row after this many bytes of payloads.
 const BATCH_BYTES: usize = 2 << 20;
 
+/// The name of the dispatcher's task, and the beginning of the name of each relay.
+pub(crate) const TASK: &str = "slimcluster/outbox";
+
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Runs the relay's SQL, through a `Database` or a driver. All parameters are texts.
 pub(crate) trait Sql: Send + Sync {
     /// The name of the database.
     fn name(&self) -> &str;
+
+    /// The id of this creation of the database, unless it is older than the catalog.
+    fn creation(&self) -> Option<u64> {
+        None
+    }
+
+    fn is_removed(&self) -> bool {
+        false
+    }
     /// The query has one column of text. It reads this node's copy, and sees the writes of this node.
     fn query(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<Vec<String>>>;
     /// Waits until such a query has a row.
@@ -86,9 +98,24 @@ pub(crate) fn param_of(job: &JobText) -> String {
 }
 
 impl Table {
-    /// The name of the relay's task, and of its receipts.
+    /// The name of the relay in its receipts and its schedules. A later database with the same name has another one.
     pub fn relay_name(&self) -> String {
-        format!("slimcluster/outbox/{}", self.0.name())
+        let name = self.0.name();
+        self.0.creation().map_or_else(|| format!("{TASK}/{name}"), |id| format!("{TASK}/{name}@{id}"))
+    }
+
+    /// Whether this node's copy has a row. `None` if the database has no outbox.
+    pub async fn has_rows(&self) -> Result<Option<bool>> {
+        if !self.exists().await? {
+            return Ok(None);
+        }
+        let any = "SELECT '' FROM slimcluster_outbox LIMIT 1";
+        Ok(Some(!self.0.query(any.to_owned(), Vec::new()).await?.is_empty()))
+    }
+
+    pub async fn exists(&self) -> Result<bool> {
+        let trigger = "SELECT name FROM sqlite_schema WHERE name = 'slimcluster_outbox_checks'";
+        Ok(!self.0.query(trigger.to_owned(), Vec::new()).await?.is_empty())
     }
 
     /// Catches up, and creates the table unless its trigger exists.
@@ -98,8 +125,7 @@ impl Table {
     pub async fn create(&self) -> Result<()> {
         // A stale copy could show a deleted row whose receipt is already forgotten. Its job would be pushed twice.
         self.0.catch_up().await?;
-        let trigger = "SELECT name FROM sqlite_schema WHERE name = 'slimcluster_outbox_checks'";
-        if self.0.query(trigger.to_owned(), Vec::new()).await?.is_empty() {
+        if !self.exists().await? {
             for sql in SCHEMA {
                 self.0.execute(sql, Vec::new()).await?;
             }
@@ -154,6 +180,15 @@ impl Table {
     async fn query<T: DeserializeOwned>(&self, sql: String, params: Vec<String>) -> Result<Vec<T>> {
         let rows = self.0.query(sql, params).await?;
         rows.iter().map(|row| Ok(serde_json::from_str(row).map_err(std::io::Error::other)?)).collect()
+    }
+}
+
+/// The name and the creation of the database, from [`Table::relay_name`].
+pub(crate) fn database_of(relay: &str) -> Option<(&str, Option<u64>)> {
+    let database = relay.strip_prefix(TASK)?.strip_prefix('/')?;
+    match database.split_once('@') {
+        Some((name, id)) => Some((name, Some(id.parse().ok()?))),
+        None => Some((database, None)),
     }
 }
 

@@ -37,6 +37,8 @@ pub enum PageError {
     Expired(&'static str),
     #[error("{0}")]
     Unavailable(String),
+    #[error("the database was removed, and this handle never reaches a later one with its name")]
+    Removed,
     #[error(transparent)]
     Disk(#[from] DiskError),
     // The check must be a part of the repeated write transaction. The commit can still be applied after a plain read.

@@ -61,6 +61,6 @@ pub use scratch::{ScratchFolder, ScratchWriter};
 pub use slimcluster_core::Instant;
 pub use store::{
     BlockCache, CONVERTED_FILE, CONVERTING_MAGIC, CachedBlock, Draft, File, Folder, MAIN_FILE, MANIFEST, PlainCopy,
-    StdFile, StdFolder, StoppedStore, Store, bytes_in_image, old_bytes_in_image,
+    StdFile, StdFolder, StoppedStore, Store, bytes_in_image, limit_open_files, old_bytes_in_image,
 };
 pub use writers::LockTimes;

@@ -150,6 +150,17 @@ impl Pages {
         self.writers(|writers, now| writers.on_stopped(now));
     }
 
+    /// The database is removed for good. Ends all transactions and all waits.
+    pub fn on_removed(&self) {
+        self.writers(|writers, now| writers.on_store_error(now, Some(PageError::Removed)));
+        self.versions.close_except_images(PageError::Removed);
+    }
+
+    /// Ends the transactions that began before the present version, because a file has replaced the database.
+    pub fn on_replaced(&self) {
+        self.versions.end_old_transactions("the database was replaced");
+    }
+
     /// Why the store cannot apply commands.
     pub fn trouble(&self) -> Option<PageError> {
         lock(&self.writers).store_error.clone()

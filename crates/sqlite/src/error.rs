@@ -97,7 +97,7 @@ impl From<Error> for slimcluster::Error {
             // The lost reply may have been an error of SQL, so "applied" would promise too much.
             Error::Submit(SubmitError::Reply(ref reason)) => {
                 let text = format!("the outcome is unknown, because the reply is missing: {reason}");
-                ExtensionError::unknown(504, error).with_text(text).into()
+                slimcluster::internal::with_text(ExtensionError::unknown(504, error), text).into()
             }
             Error::Submit(error) => error.into(),
             Error::Read(error) => error.into(),

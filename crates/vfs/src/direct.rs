@@ -1,4 +1,5 @@
-//! The interface for `slimcluster-sqlite`, which requires the exact version of this crate. Any release may change it.
+//! The interface for our other crates and our macros, which require the exact version of this crate. Any release may
+//! change it.
 //!
 //! A driver's connection commits through the log whenever SQLite commits. The owner of a *direct* connection instead
 //! begins and commits the replicated transaction itself. SQLite's own transactions only change private blocks, so many
@@ -6,20 +7,25 @@
 
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use slimcluster::Cluster;
+use slimcluster::ReadError;
 use slimcluster::disk::{DiskStateMachine, OnDisk};
+use slimcluster::internal::machines_with;
+use slimcluster_pages::VARIANT;
 use slimcluster_pages::{Command, Pages};
 use tokio::runtime::Handle;
 
 pub use crate::ffi::{DIRECT_VFS as VFS, RawConnection, count_memory, memory_used, set_room};
+pub use crate::handle::PoolHooks;
+use crate::replica::{ChangeQueue, Node};
 use crate::replica::{Replica, RewriteKind};
 pub use crate::session::{DirectFile, Entered, schema_may_have_changed};
 pub use crate::transfer::checked_source;
 use crate::transfer::known_bytes;
-use crate::{DatabaseFile, Error, Failure, Options};
+use crate::{DatabaseFile, Error, Failure};
 
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -57,9 +63,7 @@ impl Attached {
         name: &str,
         machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
     ) -> Result<(Self, OnDisk<M>), Error> {
-        Replica::start(cluster, name, Options::default(), machine)
-            .await
-            .map(|(replica, machine)| (Attached(replica), machine))
+        Replica::start_wrapped(cluster, name, machine).await.map(|(replica, machine)| (Attached(replica), machine))
     }
 
     pub fn pages(&self) -> &Pages {
@@ -94,6 +98,75 @@ impl Attached {
     pub fn set_wrapper(&self, wrapper: Weak<dyn Wrapper>) {
         self.0.wrapper.get_or_init(|| wrapper);
     }
+}
+
+/// The names of a node's databases that have a new commit, or are removed. It begins with all that the node has.
+pub struct Changes {
+    node: Arc<Node>,
+    queue: Arc<ChangeQueue>,
+}
+
+impl Changes {
+    pub fn watch(cluster: &Cluster) -> Result<Self, Error> {
+        let node = Node::of(cluster)?;
+        let queue = node.changes.watch();
+        node.names().iter().for_each(|name| queue.push(name));
+        Ok(Changes { node, queue })
+    }
+
+    /// Returns `None` once the node has stopped. Dropping the future loses no name.
+    pub async fn next(&self) -> Option<Arc<str>> {
+        self.node.changes.next(&self.queue).await
+    }
+
+    /// Makes `next` return this name, too.
+    pub fn add(&self, name: &Arc<str>) {
+        self.queue.push(name);
+    }
+
+    /// Whether a database was removed since the last call.
+    pub fn take_removal(&self) -> bool {
+        self.queue.has_removal.swap(false, Ordering::SeqCst)
+    }
+
+    /// The database with this name, as far as this node has applied the log. It does not keep the node running.
+    pub fn find(&self, name: &str) -> Option<DatabaseFile> {
+        Some(DatabaseFile::new(&self.node.cluster, self.node.find(name)?))
+    }
+
+    /// Waits until this node has all removals. Returns false if the cluster has had none.
+    pub async fn catch_up_with_removals(&self) -> Result<bool, ReadError> {
+        match self.node.catalog.get() {
+            Some(catalog) => catalog.catch_up().await.map(|()| catalog.is_in_force()),
+            None => Ok(false),
+        }
+    }
+
+    /// Whether the cluster has the database with this name and this [`creation`], as far as this node knows.
+    pub fn exists(&self, name: &str, creation: Option<u64>) -> bool {
+        let listed = self.node.catalog.get().and_then(|catalog| catalog.find(name));
+        let is_ordinary = || machines_with(&self.node.cluster, VARIANT).iter().any(|known| known == name);
+        listed.map_or_else(|| creation.is_none() && is_ordinary(), |slot| slot.creation() == creation)
+    }
+}
+
+/// A handle that does not keep the node running.
+pub fn unowned(db: &DatabaseFile) -> DatabaseFile {
+    DatabaseFile::new(db.replica.cluster(), Arc::clone(&db.replica))
+}
+
+pub fn is_removed(db: &DatabaseFile) -> bool {
+    db.replica.is_removed()
+}
+
+/// The id of this creation of the database. `None` for one that is older than the catalog, or that is not created yet.
+pub fn creation(db: &DatabaseFile) -> Option<u64> {
+    db.replica.slot.as_ref()?.creation()
+}
+
+/// Whether the database belongs to a `Database` of `slimcluster-sqlite`.
+pub fn is_wrapped(db: &DatabaseFile) -> bool {
+    db.replica.slot.is_none()
 }
 
 impl DirectFile {

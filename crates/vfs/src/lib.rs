@@ -18,7 +18,7 @@
 //! * [`sqlx_pool_options!`] and [`in_request`]: tell a connection its request, which saves round trips.
 //! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
-//! * [`attach_stored`]: the databases of all tenants, after a restart.
+//! * [`Tenants`]: a database for each tenant. [`Databases`] and [`attach_stored`] are its parts.
 //! * [`Options`]: the limits.
 //! * `docs/sqlite-drivers.md` in the repository: a recipe for each driver. See also `docs/sql/port-a-service.md`,
 //!   `docs/sql/caches-and-feeds.md` and `docs/reference/sqlite-differences.md`.
@@ -63,6 +63,8 @@ mod transfer;
 #[cfg(feature = "http")]
 pub use base::http_status;
 pub use base::{Cause, Error, Failure, Options};
-pub use handle::{Cache, Commits, DatabaseFile, PoolHooks, attach, attach_stored, in_request};
+pub use handle::{
+    Cache, Commits, DatabaseFile, Databases, MigrationProgress, Tenant, Tenants, attach, attach_stored, in_request,
+};
 #[cfg(feature = "http")]
-pub use handle::{Confirm, ConfirmService};
+pub use handle::{Confirm, ConfirmService, TenantLayer, TenantService};

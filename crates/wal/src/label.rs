@@ -52,6 +52,10 @@ pub(crate) struct Label {
     /// ended (field 1), and the new term (field 2).
     #[prost(message, repeated, tag = "5")]
     pub lost: Vec<LostEntries>,
+    /// A command of the machine that these files belong to, while `last` names none. A removed machine and a later
+    /// one may have the same name, and so the same folder.
+    #[prost(message, optional, tag = "6")]
+    pub first: Option<Position>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -82,6 +86,11 @@ impl Label {
         // Encoding the body again checks magic, length and checksum in one comparison.
         let is_framed = |body: &&[u8]| frame::encode(MAGIC, body).is_ok_and(|frame| frame == bytes);
         Ok(bytes.get(frame::HEADER_BYTES..).filter(is_framed).and_then(|body| Label::decode(body).ok()))
+    }
+
+    /// Any command of the machine that the files belong to.
+    pub fn known_command(&self) -> Option<LogId> {
+        Some(LogId::from(self.last)).filter(|last| *last != LogId::default()).or(self.first.map(LogId::from))
     }
 
     pub fn write(&self, files: &MachineFiles) -> io::Result<()> {
@@ -123,9 +132,21 @@ impl Labeller {
             )));
         }
         self.on_applied(last);
-        // A state must be readable on a full disk. The next sync writes the label.
-        let _ = self.on_synced();
+        // An empty state needs no label before its first command.
+        if last != LogId::default() || self.written.is_some() {
+            // A state must be readable on a full disk. The next sync writes the label.
+            let _ = self.on_synced();
+        }
         Ok(())
+    }
+
+    /// Makes sure that the label names a command of this machine, before the files get `first`.
+    pub fn before_first_batch(&mut self, first: LogId) -> Result<(), DiskError> {
+        if self.written.as_ref().and_then(Label::known_command).is_some() {
+            return Ok(());
+        }
+        self.label.first = Some(first.into());
+        self.write()
     }
 
     pub fn on_applied(&mut self, last: LogId) {
@@ -145,7 +166,8 @@ impl Labeller {
         // A machine does not read its whole state when it opens, so a new start does not disprove damage.
         let is_same_state = self.label.last == last && last != Position::default();
         let damage = if is_same_state { self.label.damage.take() } else { None };
-        self.label = Label { last, damage, files, ..Label::default() };
+        let first = self.label.first.filter(|_| last == Position::default());
+        self.label = Label { last, damage, files, first, ..Label::default() };
         self.write()
     }
 
@@ -157,6 +179,7 @@ impl Labeller {
     }
 
     pub fn on_damage(&mut self, reason: &str) {
+        self.label.first = self.label.known_command().map(Position::from);
         // The state is given up. If it was not open, its last command is unknown, and the label gets the default.
         self.label.last = self.open_at.take().unwrap_or_default().into();
         self.label.damage = Some(reason.chars().take(REASON_CHARACTERS_MAX).collect());
@@ -179,7 +202,7 @@ impl Labeller {
 impl Drop for Labeller {
     /// A machine may delete files when it closes, and these must not count as missing.
     fn drop(&mut self) {
-        if self.open_at.is_some() {
+        if self.open_at.is_some() && self.written.is_some() {
             self.label.files.retain(|name| self.files.folder().join(name).exists());
             // A drop cannot report a failure.
             let _ = self.write();

@@ -190,7 +190,7 @@ pub use force_new_cluster::{RecoverError, give_up, make_only_voter, make_only_vo
 pub use history::History;
 pub use inspect::{Inspection, Seen, SegmentSummary, inspect, inspect_usable};
 pub use label::Labeller;
-pub use machine_files::{FolderLock, MachineFiles, disk_error};
+pub use machine_files::{FolderLock, MachineFiles, SharedLock, disk_error};
 pub use options::{FreshIds, Options};
 pub use os::std_file::drop_cached;
 pub use os::{StdDisk, file_system, files, fsync};

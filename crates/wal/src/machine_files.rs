@@ -11,15 +11,19 @@
 //! * `NAME.given-up-N/` has the files of a state that `slimcluster recover` has set aside by a rename. An operator may
 //!   delete them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use slimcluster_core::LogId;
 use slimcluster_core::machine::disk::{DiskError, Incoming};
 
 use crate::directory::STEP_BYTES;
 use crate::files::{self, PositionalIo as _, open_for_sync};
 use crate::fsync::{sync_all, sync_data};
+use crate::label::Label;
 use crate::move_path::move_path;
 use crate::os::std_file::create_directory;
 use crate::os::{self, MachineLock};
@@ -64,6 +68,63 @@ impl MachineFiles {
     pub fn lock(&self) -> Result<FolderLock, DiskError> {
         let lock = Some(self.create_and(MachineLock::take)?);
         Ok(FolderLock { lock, to_delete: self.is_temporary.then(|| self.parent.clone()) })
+    }
+
+    /// Like [`MachineFiles::lock`], without a descriptor for each machine, and without creating its folder. The
+    /// machines of this process share one lock of their parent folder.
+    pub fn lock_shared(&self) -> Result<SharedLock, DiskError> {
+        let mut locked = LOCKED.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_use = || DiskError::Full(format!("{} is still in use", self.own.display()));
+        if locked.folders.contains(&self.own) {
+            return Err(in_use());
+        }
+        let mut parent = locked.parents.get(&self.parent).and_then(Weak::upgrade);
+        // No other process knows the name of a temporary folder.
+        if parent.is_none() && !self.is_temporary {
+            let taken = create_directory(&self.parent).and_then(|()| MachineLock::take(&self.parent));
+            let taken = Arc::new(taken.map_err(|error| match error.kind() {
+                ErrorKind::WouldBlock => in_use(),
+                _ => disk_error(&self.parent, &error),
+            })?);
+            locked.parents.retain(|_, lock| lock.strong_count() > 0);
+            locked.parents.insert(self.parent.clone(), Arc::downgrade(&taken));
+            parent = Some(taken);
+        }
+        locked.folders.insert(self.own.clone());
+        Ok(SharedLock { folder: self.own.clone(), parent, is_temporary: self.is_temporary })
+    }
+
+    pub fn create_folder(&self) -> Result<(), DiskError> {
+        self.create_and(|_| Ok(()))
+    }
+
+    /// Any command of the machine that the files belong to, as their label states it.
+    pub fn known_command(&self) -> Result<Option<LogId>, DiskError> {
+        let label = Label::read(self).map_err(|error| disk_error(&self.label(), &error))?;
+        Ok(label.and_then(|label| label.known_command()))
+    }
+
+    /// The names of the machines in `parent` that have a label.
+    pub fn labelled(parent: &Path) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in parent.read_dir()? {
+            names.extend(entry?.file_name().to_str().and_then(|name| name.strip_suffix(".label")).map(str::to_owned));
+        }
+        Ok(names)
+    }
+
+    /// Deletes all files. The label goes last, so that it still says whose files a crash has left.
+    pub fn remove(&self) -> Result<(), DiskError> {
+        let remove = || {
+            unless_missing(files::remove_file(&self.part()))?;
+            unless_missing(files::remove_file(&self.image()))?;
+            unless_missing(std::fs::remove_dir_all(&self.own))?;
+            unless_missing(self.sync())?;
+            unless_missing(files::remove_file(&self.label()))?;
+            unless_missing(self.sync())
+        };
+        // A failure must not stop the other machines, so the caller tries again.
+        remove().map_err(|error| DiskError::Full(format!("{} cannot be deleted: {error}", self.own.display())))
     }
 
     /// Creates and locks the folder again, if it has vanished since `lock` was taken.
@@ -147,6 +208,34 @@ impl Drop for FolderLock {
             // A drop cannot report a failure. The folder then stays behind.
             let _ = os::remove_locked(folder, self.lock.take());
         }
+    }
+}
+
+/// The folders that [`SharedLock`]s of this process hold.
+static LOCKED: Mutex<Locked> = Mutex::new(Locked { parents: BTreeMap::new(), folders: BTreeSet::new() });
+
+struct Locked {
+    parents: BTreeMap<PathBuf, Weak<MachineLock>>,
+    folders: BTreeSet<PathBuf>,
+}
+
+/// Dropping this value unlocks the folder of a machine.
+pub struct SharedLock {
+    folder: PathBuf,
+    parent: Option<Arc<MachineLock>>,
+    is_temporary: bool,
+}
+
+impl Drop for SharedLock {
+    fn drop(&mut self) {
+        if let (true, Some(parent)) = (self.is_temporary, self.folder.parent()) {
+            // A drop cannot report a failure. The folder then stays behind.
+            let _ = os::remove_locked(parent, ());
+        }
+        let mut locked = LOCKED.lock().unwrap_or_else(PoisonError::into_inner);
+        locked.folders.remove(&self.folder);
+        // Under the mutex, so that the next machine finds the parent either shared or unlocked.
+        self.parent = None;
     }
 }
 

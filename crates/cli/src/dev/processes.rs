@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use slimcluster::settings::{unless_empty, variables};
+use slimcluster::internal::unless_empty;
+use slimcluster::settings::variables;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;

@@ -24,10 +24,12 @@ mod tests;
 
 use super::codec::CODEC_HUMAN_READABLE;
 use super::entry::MachineEntry;
+use super::readable::MARK_CATALOG;
 use super::readable::{MARK_RAISED, ReadableCommands};
 use super::replicated::{BUILT_IN, MachineInfo, REGISTERS_WITHIN};
 use super::usage::CommandUsage;
 use super::versions::Versions;
+use crate::format::FORMAT_CATALOG;
 use crate::format::{Era, FORMAT_COMPACTED, FORMAT_HUMAN_READABLE, FORMAT_SECRETS};
 use crate::sorted::VecMap;
 use crate::{LogTime, MachineId, NodeId};
@@ -243,8 +245,8 @@ impl Builds {
     }
 
     /// Whether `node` has announced that it reads this format version, which is 6 or higher. An announcement has no
-    /// field for that. So the codec list of the built-in machine has a marker for version 6 (`MARK_RAISED`), and one
-    /// for version 8.
+    /// field for that. So the codec list of the built-in machine has a marker for version 6 (`MARK_RAISED`), and
+    /// others for the versions 8 and 10.
     fn reads_format(&self, node: NodeId, version: u32) -> bool {
         let Some(build) = self.built_in.build_of(node) else { return false };
         // The builds that read version 7 or 9 are those that know its command.
@@ -253,6 +255,7 @@ impl Builds {
             && (version < FORMAT_SECRETS || knows("KeepSecret"))
             && (version < FORMAT_HUMAN_READABLE || build.codecs.contains(&CODEC_HUMAN_READABLE))
             && (version < FORMAT_COMPACTED || knows("Compact"))
+            && (version < FORMAT_CATALOG || build.codecs.contains(&MARK_CATALOG))
     }
 
     /// The entry by which `own` raises the log to `version`. Returns `None` if that is needless or too early.

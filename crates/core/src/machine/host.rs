@@ -11,8 +11,10 @@
 //! `host/announcements.rs` applies the entries in which nodes announce the commands that they can read.
 //! `host/snapshots.rs` writes, receives and restores snapshots, and `host/snapshot_schedule.rs` decides when a snapshot
 //! is due. `host/sampling.rs` decides when the states are sampled for a comparison with the other nodes.
+//! `host/catalog.rs` applies the commands of the catalog of databases, and of the machines that it lists.
 
 mod announcements;
+mod catalog;
 mod sampling;
 mod snapshot_schedule;
 mod snapshots;
@@ -22,14 +24,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::catalog::CatalogRun;
 use self::sampling::Sampling;
 use self::snapshot_schedule::{Rank, SnapshotSchedule};
+
 use super::codec::CODEC_HUMAN_READABLE;
-use super::disk::{DiskBacklogs, RequiredCommands};
+use super::disk::{Backlogs, RequiredCommands};
 use super::entry::SessionEntry;
 use super::fenced::{CODEC_FENCED, Fences};
 use super::outcome::{Applied, CommandStatus, Waiting};
-use super::readable::{MARK_RAISED, ReadableCommands};
+use super::readable::{MARK_CATALOG, MARK_RAISED, ReadableCommands};
 use super::replicated::{BUILT_IN, Replicated};
 use super::slice::{Budget, Slice};
 use super::snapshot::{EncodedState, StoredState};
@@ -55,8 +59,10 @@ pub struct Host {
     own_session: Option<SessionId>,
     /// The machines of this process by name, each with the commands that it can read.
     registered: VecMap<String, (Arc<dyn Machine>, ReadableCommands)>,
-    /// The command queues of the registered on-disk state machines.
-    disks: DiskBacklogs,
+    /// The command queues of the on-disk state machines.
+    disks: Arc<Backlogs>,
+    /// The registered machines that the catalog has taken over since the last step.
+    left_to_catalog: Vec<String>,
     /// Checks that the sender of a fenced command still has its lock or leadership. Without it, all such commands are
     /// refused.
     fences: Option<Box<dyn Fences>>,
@@ -122,7 +128,8 @@ impl Host {
             generation,
             own_session: None,
             registered: VecMap::new(),
-            disks: DiskBacklogs::default(),
+            disks: Arc::default(),
+            left_to_catalog: Vec::new(),
             fences: None,
             replicated: Replicated::default(),
             usage: VecMap::new(),
@@ -164,6 +171,11 @@ impl Host {
         self.readable_changed = true;
     }
 
+    /// Makes this host use backlogs that the driver has created. Call this before any other method.
+    pub fn share_backlogs(&mut self, backlogs: Arc<Backlogs>) {
+        self.disks = backlogs;
+    }
+
     /// Lets this host apply fenced commands. The machines that are registered from now on announce that.
     pub fn judge_fences_by(&mut self, fences: Box<dyn Fences>) {
         self.fences = Some(fences);
@@ -174,7 +186,11 @@ impl Host {
     /// After an error the machine is not registered. If its state could not be restored, apply halts too.
     pub fn register(&mut self, name: impl Into<String>, machine: Box<dyn Machine>) -> Result<(), MachineError> {
         let name = name.into();
-        if self.registered.contains_key(&name) {
+        let backlog = machine.backlog();
+        if self.is_left_to_catalog(&name, backlog.as_ref().is_some_and(|it| it.is_listable())) {
+            return Ok(());
+        }
+        if self.registered.contains_key(&name) || self.replicated.catalog.has_name(&name) {
             return Err(MachineError::AlreadyRegistered(name));
         }
         if let Some(state) = self.unregistered_states.get(&name) {
@@ -190,7 +206,9 @@ impl Host {
         }
         // Only a machine on disk has a backlog: the queue of commands for its own thread. `continue_after` tells it the
         // last command of the snapshot, which its files must include.
-        self.disks.add(&name, machine.backlog());
+        if let Some(backlog) = backlog {
+            self.disks.add(&name, backlog)?;
+        }
         let last_on_disk =
             self.replicated.machines.values().find(|info| info.name == name).and_then(|it| it.last_on_disk);
         if let Some(Err(error)) = last_on_disk.map(|last| self.disks.continue_after(&name, last)) {
@@ -206,10 +224,10 @@ impl Host {
             }
         };
         readable.codecs.extend(self.fences.is_some().then_some(CODEC_FENCED));
-        // The announcement of the built-in machine also says which format versions this build reads. These two codec
-        // ids stand for versions 6 and 8.
+        // The announcement of the built-in machine also says which format versions this build reads. These three codec
+        // ids stand for the versions 6, 8 and 10.
         if name == BUILT_IN {
-            readable.codecs.extend([MARK_RAISED, CODEC_HUMAN_READABLE]);
+            readable.codecs.extend([MARK_RAISED, CODEC_HUMAN_READABLE, MARK_CATALOG]);
         }
         // Tell the machine the log's format version, which decides the encodings that it may write.
         machine.follow_era(self.replicated.era);
@@ -265,6 +283,7 @@ impl Host {
             // This also fills `applied.machines` with the machines whose announcements are up to date.
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
+            applied.left_to_catalog = std::mem::take(&mut self.left_to_catalog);
         }
         self.waiting.clone_from(&waiting);
         self.has_disk_trouble = applied.has_disk_trouble;
@@ -351,7 +370,8 @@ impl Host {
 
     /// Whether the machine of this run is on disk, and too far behind. Its replica says when it has room again.
     fn waits_for_backlog(&self, run: &Run) -> bool {
-        let is_full = !self.disks.is_empty() && self.disks.is_full(self.name_of(run.header().machine));
+        let backlog = if self.disks.is_empty() { None } else { self.disks.get(self.name_of(run.header().machine)) };
+        let is_full = backlog.is_some_and(|backlog| backlog.is_full());
         sometimes_if(is_full, Situation::BacklogFull);
         is_full
     }
@@ -430,24 +450,36 @@ impl Host {
         let id = run.header().machine;
         // The builds of release 0.1.0 announced nothing, so its commands say nothing about later ones.
         let is_announced = self.replicated.format != LogFormat::Postcard;
-        let registered = self.replicated.machines.get(&id).and_then(|info| self.registered.get(&info.name));
+        // The announcements of the catalog also count for the machines that it lists.
+        let (mut of_catalog, announced) = CatalogRun::take(&mut self.replicated, id).unzip();
+        let announced = announced.unwrap_or(id);
+        let registered = self.replicated.machines.get(&announced).and_then(|info| self.registered.get(&info.name));
         let rest = run.entries_from(self.cursor);
         let own_version = registered.map(|(_, readable)| readable.version);
         let outcomes = &mut applied.outcomes;
         let fences = self.fences.as_deref();
-        let mut commands =
-            ToApply::new(rest, &mut self.replicated, slice, self.own_session, outcomes, own_version, fences);
+        let mut commands = ToApply::new(
+            rest,
+            (&mut self.replicated, announced),
+            slice,
+            self.own_session,
+            outcomes,
+            own_version,
+            fences,
+        );
         // The error `None` means that the machine is not registered.
-        let result = match registered {
-            Some((machine, _)) => catch_panic(|| machine.apply_run(&mut commands)).map_err(Some),
+        let result = match (registered, &mut of_catalog) {
+            (Some((_, own)), Some(run)) => run.apply(&mut commands, &self.disks, own.version).map_err(Some),
+            (Some((machine, _)), None) => catch_panic(|| machine.apply_run(&mut commands)).map_err(Some),
             // Duplicates and refused commands need no machine.
-            None => commands.apply_each(|_, _| Err(None)),
+            (None, _) => commands.apply_each(|_, _| Err(None)),
         };
         let admission = commands.admission();
         if is_announced {
             for &(codec, variant) in &admission.admitted {
                 // The leader needs the kinds of commands to find downgraded nodes.
-                let is_new_kind = self.usage.get_or_default(id).note(first.index, codec, admission.version(), variant);
+                let is_new_kind =
+                    self.usage.get_or_default(announced).note(first.index, codec, admission.version(), variant);
                 self.usage_changed |= is_new_kind;
             }
         }
@@ -458,18 +490,23 @@ impl Host {
         // A command whose effect does not depend on the version of SQLite or a similar library raises the format
         // version of the snapshots.
         self.replicated.has_engine_free |= has_engine_free;
-        if let (Some(info), Some(LastChange { version, deadline })) =
+        if let Some(run) = of_catalog {
+            self.replicated.catalog = run.catalog;
+        } else if let (Some(info), Some(LastChange { version, deadline })) =
             (self.replicated.machines.get_mut(&id), last_change)
         {
             // The first command of a machine makes it used, which changes the nodes that count as incompatible.
             self.usage_changed |= !info.is_used();
             // A snapshot holds the state of a machine in memory, but only the last command of a machine on disk.
-            match self.disks.last(&info.name) {
+            match self.disks.get(&info.name) {
                 None => {
                     info.note_change(version, deadline);
                     self.sampling.on_change(id, &info.name, last, run.header().log_time);
                 }
-                last => info.last_on_disk = last,
+                Some(backlog) => {
+                    info.last_on_disk = Some(backlog.last());
+                    self.disks.on_queued(backlog);
+                }
             }
         }
         // No deadline is due before an entry that has failed, because `apply_each` stops at a due deadline. So the
@@ -482,7 +519,7 @@ impl Host {
             Ok(()) => Ok(()),
             // The failed command is the one after the last applied entry.
             Err(Some(error)) => Err(self.halt_for(id, last.next(), &error)),
-            Err(None) => Err(Waiting::Unregistered(self.name_of(id).to_owned())),
+            Err(None) => Err(Waiting::Unregistered(self.name_of(announced).to_owned())),
         }
     }
 
@@ -525,7 +562,10 @@ impl Host {
     }
 
     fn name_of(&self, machine: MachineId) -> &str {
-        self.replicated.machines.get(&machine).map_or("", |info| &info.name)
+        match self.replicated.machines.get(&machine) {
+            Some(info) => &info.name,
+            None => self.replicated.catalog.get(machine).map_or("", |listed| &listed.name),
+        }
     }
 
     fn halt_for(&mut self, machine: MachineId, index: Index, error: &MachineError) -> Waiting {

@@ -37,7 +37,8 @@
 //! Apply never skips an entry, because replicas would then differ silently. It waits at a command for a machine that
 //! the application has not registered yet. It halts at a command that it cannot decode or that makes the machine panic.
 //!
-//! A machine on disk gets its commands from the host, too, but applies them later; see [`disk`].
+//! A machine on disk gets its commands from the host, too, but applies them later; see [`disk`]. Thousands
+//! of databases need no announcement each, because `catalog` lists them.
 //!
 //! A reply that cannot be encoded does not halt apply: the caller gets the reason in its place.
 //!
@@ -61,6 +62,7 @@
 
 mod admission;
 mod builds;
+mod catalog;
 mod codec;
 mod comparison;
 mod decode_monitor;
@@ -93,6 +95,7 @@ mod versions;
 mod tests;
 
 pub use builds::{Builds, LIBRARY};
+pub use catalog::{CATALOG, CatalogCommand, CatalogMachine, CatalogReply, LISTED_MAX};
 pub use codec::{
     CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack,
     check_command,

@@ -30,6 +30,8 @@ pub struct Applied {
     /// The names and ids of this node's machines whose announcements in the log are up to date. An announcement says
     /// which commands a build can read.
     pub machines: Vec<(String, MachineId)>,
+    /// The names that no longer belong to such a machine, because the catalog has taken them over.
+    pub left_to_catalog: Vec<String>,
     /// The announcements that this node must still write to the log; `None` if nothing has changed.
     pub unannounced: Option<Vec<MachineEntry>>,
     /// The builds of all nodes; `None` if nothing has changed.

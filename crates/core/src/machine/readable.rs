@@ -30,6 +30,9 @@ pub(super) const MARK_RAISED: u8 = 5;
 /// with an incompatible build (see `builds.rs`).
 const MARK_STAND_IN: u8 = 6;
 
+/// A codec id that no command has. In an announcement, it says that the build reads data format 10.
+pub(super) const MARK_CATALOG: u8 = 8;
+
 /// The commands that one build can read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadableCommands {
@@ -101,6 +104,13 @@ impl ReadableCommands {
     pub(super) fn names_variants(&self) -> bool {
         // The engine, if there is one, takes one place in the list.
         self.variants.len() > usize::from(self.engine().is_some())
+    }
+
+    /// Whether the machine is of the kind that this announcement of the catalog lists: it has that engine, and only
+    /// commands that do not depend on it.
+    pub(super) fn is_listed_by(&self, catalog: &Self) -> bool {
+        let is_engine_free = |variant: &String| variant.as_bytes().starts_with(&[ENGINE_FREE]);
+        self.engine().is_some() && self.engine() == catalog.engine() && self.variants[1..].iter().all(is_engine_free)
     }
 
     /// Whether this build can read a command with this codec, version and variant.

@@ -9,12 +9,13 @@
 
 use std::time::Duration;
 
+use super::catalog::{CATALOG, Catalog, Listed};
 use super::disk::RequiredCommands;
 use super::entry::MachineEntry;
 use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
-use crate::format::{Era, FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, LogFormat};
+use crate::format::{Era, FORMAT_CATALOG, FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, LogFormat};
 use crate::mutants::mutant;
 use crate::recovery::next_base;
 use crate::sorted::VecMap;
@@ -33,6 +34,7 @@ pub(super) struct Replicated {
     pub(super) applied: Index,
     pub(super) sessions: Sessions,
     pub(super) machines: VecMap<MachineId, MachineInfo>,
+    pub(super) catalog: Catalog,
     /// When each node announced the first state machine of its application.
     pub(super) nodes: VecMap<NodeId, LogTime>,
     /// How long an earlier leader may still run its leader tasks after losing contact. It is the maximum over the
@@ -82,12 +84,50 @@ impl Replicated {
         if name != BUILT_IN {
             self.nodes.get_or_insert_with(node, || log_time);
         }
+        // A late announcement must neither bring a removed machine back, nor give a listed one a second id.
+        let is_new = self.machines.values().all(|info| info.name != name);
+        if is_new && (self.catalog.has_name(&name) || readable.as_ref().is_some_and(|it| self.is_listable(it))) {
+            return self.compare_builds();
+        }
         let info = self.find_or_add_machine(name, index);
         match readable {
             Some(readable) => info.readable_by.insert(node, readable),
             None => info.readable_by.remove(&node),
         };
         self.compare_builds();
+    }
+
+    /// Brings the catalog into force if it is time, and moves the machines of its kind into it. Returns those.
+    pub(super) fn adopt_machines(&mut self) -> Vec<(MachineId, Listed)> {
+        if self.era.raised_to < FORMAT_CATALOG {
+            return Vec::new();
+        }
+        if let Some((id, info)) = self.machines.iter_mut().find(|(_, it)| it.name == CATALOG && it.is_on_all_nodes) {
+            info.is_catalog_in_force = true;
+            self.catalog.id = Some(*id);
+        }
+        let is_adopted = |info: &MachineInfo| {
+            let is_of_kind = !info.readable_by.is_empty() && info.readable_by.values().all(|it| self.is_listable(it));
+            is_of_kind && !info.has_state && info.name != CATALOG
+        };
+        let listed = |(id, info): (&MachineId, &MachineInfo)| {
+            (
+                *id,
+                Listed { name: info.name.as_str().into(), created: LogId::default(), last_command: info.last_on_disk },
+            )
+        };
+        let adopted: Vec<_> = self.machines.iter().filter(|(_, info)| is_adopted(info)).map(listed).collect();
+        for (id, listed) in &adopted {
+            self.machines.remove(id);
+            self.catalog.insert(*id, listed.clone());
+        }
+        adopted
+    }
+
+    /// Whether the catalog is in force, and lists the machines with this announcement.
+    fn is_listable(&self, readable: &ReadableCommands) -> bool {
+        let catalog = self.catalog.id.and_then(|id| self.machines.get(&id));
+        catalog.is_some_and(|catalog| catalog.readable_by.values().any(|it| readable.is_listed_by(it)))
     }
 
     /// Whether the log knows no build. That is so at first, and after a recovery, which replaces all nodes.
@@ -154,7 +194,9 @@ impl Replicated {
 
     /// The last command of each machine on disk.
     pub(super) fn last_on_disk_by_name(&self) -> RequiredCommands {
-        self.machines.values().filter_map(|info| Some((info.name.clone(), info.last_on_disk?))).collect()
+        let ordinary = self.machines.values().filter_map(|info| Some((info.name.clone(), info.last_on_disk?)));
+        let listed = self.catalog.iter().filter_map(|(_, it)| Some((it.name.to_string(), it.last_command?)));
+        ordinary.chain(listed).collect()
     }
 
     /// The machines with a deadline (a timer in log time). A machine is left out until all nodes have announced it,
@@ -189,12 +231,14 @@ pub(super) struct MachineInfo {
     pub(super) version: u32,
     /// Every node with an application has announced this machine.
     pub(super) is_on_all_nodes: bool,
+    /// This is the machine [`CATALOG`], and no node can follow the log without it any more.
+    pub(super) is_catalog_in_force: bool,
 }
 
 impl MachineInfo {
     /// Whether a command was applied to this machine.
     pub(super) fn is_used(&self) -> bool {
-        self.has_state || self.last_on_disk.is_some()
+        self.has_state || self.last_on_disk.is_some() || self.is_catalog_in_force
     }
 
     /// The announcement that `node` has made itself. A *stand-in*, which the leader wrote on behalf of a node with an

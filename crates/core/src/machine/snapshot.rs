@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
+use super::catalog::{Catalog, Listed};
 use super::codec::CodecError;
 use super::disk::RequiredCommands;
 use super::entry::ReadableRecord;
@@ -342,7 +343,7 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
         has_state: has_state(*id),
         deadline: info.deadline.map(|deadline| deadline.0),
         deadline_version: info.deadline_version,
-        last_on_disk: info.last_on_disk.map(|last| LogIdRecord { term: last.term.0, index: last.index.0 }),
+        last_on_disk: info.last_on_disk.map(LogIdRecord::from),
         readable_by: info
             .readable_by
             .iter()
@@ -362,6 +363,18 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
         tenure: replicated.tenure.as_millis() as u64,
         converted_at: if let LogFormat::Converted { at } = replicated.format { Some(at.0) } else { None },
         base: replicated.era.base,
+        catalog: replicated.catalog.id.map(|id| id.0),
+        last_removal: replicated.catalog.id.map(|_| replicated.catalog.last_removal.into()),
+        listed: replicated
+            .catalog
+            .iter()
+            .map(|(id, listed)| ListedRecord {
+                id: id.0,
+                name: listed.name.to_string(),
+                created: listed.created.into(),
+                last_command: listed.last_command.map(LogIdRecord::from),
+            })
+            .collect(),
     };
     write_with_length(out, &head.encode_to_vec())?;
     let mut sessions = replicated.sessions.iter().map(|(id, session)| SessionRecord {
@@ -398,7 +411,9 @@ pub fn version_of_snapshot(first_piece: &[u8]) -> Option<u32> {
 /// The name and the last command of each machine on disk. A node needs states with these commands to use the snapshot.
 pub fn last_commands_on_disk(snapshot: Arc<dyn Snapshot>) -> Result<Vec<(String, LogId)>, MachineError> {
     let head: HeadRecord = read_record(&mut PieceReader::new(snapshot))?;
-    Ok(head.machines.into_iter().filter_map(|machine| Some((machine.name, machine.last_on_disk?.into()))).collect())
+    let ordinary = head.machines.into_iter().map(|machine| (machine.name, machine.last_on_disk));
+    let listed = head.listed.into_iter().map(|listed| (listed.name, listed.last_command));
+    Ok(ordinary.chain(listed).filter_map(|(name, last)| Some((name, last?.into()))).collect())
 }
 
 /// Reads everything but the states.
@@ -435,12 +450,22 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
             // `compare_builds` computes these two below, from the announcements.
             version: Default::default(),
             is_on_all_nodes: Default::default(),
+            is_catalog_in_force: head.catalog == Some(id),
         };
         if machines.insert(MachineId(id), info).is_some() {
             return Err(MachineError::Malformed("a machine id that stands there twice"));
         }
         if has_state {
             with_state.push(MachineId(id));
+        }
+    }
+    let mut catalog = Catalog::default();
+    catalog.id = head.catalog.map(MachineId);
+    catalog.last_removal = head.last_removal.map(LogId::from).unwrap_or_default();
+    for ListedRecord { id, name, created, last_command } in head.listed {
+        let listed = Listed { name: name.into(), created: created.into(), last_command: last_command.map(LogId::from) };
+        if !catalog.insert(MachineId(id), listed) || machines.contains_key(&MachineId(id)) {
+            return Err(MachineError::Malformed("a database that stands there twice"));
         }
     }
     let mut sessions = Sessions::default();
@@ -473,7 +498,8 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     }
     // `raised_to` is 0 as long as no log entry has raised the format to version 6 or later.
     let era = Era { raised_to: if head.version >= FORMAT_RAISED { head.version } else { 0 }, base: head.base };
-    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, era, has_engine_free };
+    let mut replicated =
+        Replicated { applied, sessions, machines, catalog, nodes, tenure, format, era, has_engine_free };
     replicated.compare_builds();
     Ok(Contents { replicated, states, bytes: snapshot.position })
 }
@@ -523,6 +549,26 @@ struct HeadRecord {
     /// The offset that keeps ids rising after a disaster recovery (see [`crate::recovery`]). Needs version 6.
     #[prost(uint64, tag = "7")]
     base: u64,
+    /// The id of the catalog's machine, if that is in force. This and the next fields need version 10.
+    #[prost(uint64, optional, tag = "8")]
+    catalog: Option<u64>,
+    #[prost(message, repeated, tag = "9")]
+    listed: Vec<ListedRecord>,
+    #[prost(message, optional, tag = "10")]
+    last_removal: Option<LogIdRecord>,
+}
+
+/// A machine in the catalog.
+#[derive(Clone, PartialEq, prost::Message)]
+struct ListedRecord {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(string, tag = "2")]
+    name: String,
+    #[prost(message, required, tag = "3")]
+    created: LogIdRecord,
+    #[prost(message, optional, tag = "4")]
+    last_command: Option<LogIdRecord>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -560,6 +606,12 @@ struct LogIdRecord {
     term: u64,
     #[prost(uint64, tag = "2")]
     index: u64,
+}
+
+impl From<LogId> for LogIdRecord {
+    fn from(id: LogId) -> Self {
+        LogIdRecord { term: id.term.0, index: id.index.0 }
+    }
 }
 
 impl From<LogIdRecord> for LogId {

@@ -17,6 +17,7 @@ use super::session::{Lookup, Session, Sessions};
 use super::slice::Slice;
 use super::state_machine::ApplyContext;
 use super::typed::Command;
+use crate::MachineId;
 use crate::mutants::mutant;
 use crate::run::{Cursor, Entries};
 use crate::situations::{Situation, sometimes};
@@ -63,9 +64,10 @@ pub(super) struct LastChange {
 
 impl<'a> ToApply<'a> {
     /// The deadlines before the first entry of `rest` must have passed. `own_version` is the version of this build.
+    /// The announcements of the machine `announced` admit the commands.
     pub(super) fn new(
         rest: Entries<'a>,
-        replicated: &'a mut Replicated,
+        (replicated, announced): (&'a mut Replicated, MachineId),
         slice: &'a mut Slice,
         own_session: Option<SessionId>,
         outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
@@ -76,7 +78,7 @@ impl<'a> ToApply<'a> {
         // A machine may do only a part of its work and leave its deadline in the past.
         let is_deadline_due = replicated.due_at(header.log_time).next().is_some();
         let Replicated { applied, sessions, machines, nodes, format, era, .. } = replicated;
-        let info = machines.get(&header.machine);
+        let info = machines.get(&announced);
         let admission = Admission::new(header, info, nodes, *format);
         let version = match own_version {
             Some(own) if mutant!(VersionOfTheBuild) => own,

@@ -10,7 +10,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// The text without a byte order mark and without spaces around its lines.
 fn text(file: &Path) -> Result<String, String> {
     // `text_in` also decodes UTF-16. `clean` trims white space, a byte order mark and quotes.
-    let text = settings::text_in(file).map_err(|error| format!("{error}; give a file that this process may read"))?;
+    let text = slimcluster::internal::text_in(file)
+        .map_err(|error| format!("{error}; give a file that this process may read"))?;
     Ok(text.split(['\r', '\n']).flat_map(|line| [settings::clean(line), "\n"]).collect())
 }
 

@@ -2,7 +2,7 @@
 //! so that old journals can be deleted.
 //!
 //! A checkpoint begins when 16 MiB of blocks have changed, when the journal reaches 64 MiB, after a large transaction,
-//! after 5 s without a command, at startup, and at a graceful shutdown. It runs in small steps, so that commands and
+//! after 5 s without a command, at the start after a crash, and at a graceful shutdown. It runs in small steps, so that commands and
 //! readers go on. The node records those commands in a new journal. A step that meets a full disk can be repeated.
 //!
 //! A checkpoint has four phases, and each of the first three ends with an fsync:
@@ -47,7 +47,7 @@ pub(crate) struct Checkpoints {
 
 #[derive(Default)]
 struct Progress {
-    /// `None` until the first checkpoint after a start has written it anew.
+    /// `None` during the checkpoint of a start, until that has written it anew.
     manifest: Option<Manifest>,
     running: Option<Checkpoint>,
     /// An error after which no step may follow.
@@ -86,6 +86,11 @@ impl Checkpoints {
         let mut progress = lock(&self.progress);
         progress.running = Some(Checkpoint { version, plan, phase: CheckpointPhase::Save { file: None, next: 0 } });
         self.is_running.store(true, Ordering::Release);
+    }
+
+    /// The store has opened without a checkpoint.
+    pub(super) fn inherit(&self, manifest: Manifest) {
+        lock(&self.progress).manifest = Some(manifest);
     }
 
     pub(super) fn is_running(&self) -> bool {

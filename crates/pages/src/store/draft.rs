@@ -79,6 +79,11 @@ impl<'a> Draft<'a> {
         self.verdicts.push(Verdict { writer: command.writer, serial: command.serial, is_accepted: false });
     }
 
+    /// Whether `command` would replace the data of this file, if it is accepted.
+    pub fn is_replaced_by(&self, command: &Command) -> bool {
+        matches!(command.action, Action::Commit(Commit { is_import: true, .. })) && self.version.count() > 0
+    }
+
     /// The verdict on the last command.
     pub fn has_accepted(&self) -> bool {
         self.verdicts.last().is_some_and(|verdict| verdict.is_accepted)

@@ -44,7 +44,7 @@ pub trait Folder: Send + Sync {
     /// An open file can still be used.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Every error is [`DiskError::Failed`], as for [`File::sync`].
+    /// A failed sync is [`DiskError::Failed`], as for [`File::sync`].
     fn sync(&self) -> Result<(), DiskError>;
 }
 
@@ -69,7 +69,7 @@ pub trait File: Send + Sync {
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError>;
 
-    /// Every error is [`DiskError::Failed`], because a second sync may succeed without the data.
+    /// A failed sync is [`DiskError::Failed`], because a second one may succeed without the data.
     fn sync(&self) -> Result<(), DiskError>;
 }
 

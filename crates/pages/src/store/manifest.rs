@@ -82,6 +82,13 @@ impl Manifest {
         Ok(Manifest { bytes_max: 2 * records.end + GROWTH_BYTES_MIN, records })
     }
 
+    /// The manifest of an earlier process, to be scrubbed. The next checkpoint replaces it.
+    pub fn inherit(folder: &dyn Folder) -> Result<Self, DiskError> {
+        let mut records = RecordWriter::new(folder.open(MANIFEST)?);
+        records.end = records.file.bytes()?;
+        Ok(Manifest { records, bytes_max: 0 })
+    }
+
     /// Verifies a part of the file. After damage, the next checkpoint writes it anew.
     pub fn scrub(&mut self, is_deleted: bool) -> Result<(), DiskError> {
         // With a limit of 0, `has_room` is false.

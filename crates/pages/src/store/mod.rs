@@ -44,7 +44,8 @@
 //!    loss may leave anything in that block.
 //! 2. Each older reader gets its own copy of the old block first. So a checkpoint never waits for a reader to end.
 //! 3. A record names a file of blocks only after these are synced. So no replay finds a record without its data.
-//! 4. A start appends to no old journal or manifest. Their ends may be torn, or only in the kernel's page cache.
+//! 4. A start appends to no old manifest, and to no old journal but an empty one. Their ends may be torn, or only in
+//!    the kernel's page cache.
 //!
 //! # Threads and locks
 //!
@@ -79,7 +80,7 @@
 //! the behaviour of a normal build.
 //!
 //! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `cache`, `spill`, `store`, `draft`,
-//! `journal`, `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`. Only tools use `stopped` and
+//! `journal`, `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`, `open_files`. Only tools use `stopped` and
 //! `plain_copy`.
 
 mod block_file;
@@ -90,6 +91,7 @@ mod files;
 mod image;
 mod journal;
 mod manifest;
+mod open_files;
 mod plain_copy;
 mod records;
 mod scrub;
@@ -107,6 +109,7 @@ pub(crate) use checkpoint::Checkpoints;
 pub use draft::Draft;
 pub use files::{CONVERTED_FILE, File, Folder, MAIN_FILE, MANIFEST};
 pub use image::{CONVERTING_MAGIC, bytes_in_image, old_bytes_in_image};
+pub use open_files::limit_open_files;
 pub use plain_copy::PlainCopy;
 pub(crate) use spill::SpillFile;
 pub use std_files::{StdFile, StdFolder};

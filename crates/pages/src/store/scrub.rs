@@ -52,6 +52,12 @@ impl BlockScrub {
         BlockScrub { next, is_uncached: is_uncached == 1, cached_upkeeps: 0, noted: next, rest: 0 }
     }
 
+    /// Counts upkeeps that have not happened, so that the passes keep their times.
+    pub fn skip(&mut self, upkeeps: u32) {
+        self.rest = self.rest.saturating_sub(upkeeps);
+        self.cached_upkeeps = self.cached_upkeeps.saturating_add(upkeeps).min(CACHED_UPKEEPS);
+    }
+
     /// Verifies the next `blocks` blocks. After the last one, a new pass begins.
     pub fn step(&mut self, version: &Version, blocks: usize) -> Result<(), DiskError> {
         let first = self.next.min(version.count());

@@ -8,8 +8,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_wal::file_system::available_bytes;
@@ -17,7 +17,9 @@ use slimcluster_wal::files::{self, PositionalIo as _};
 use slimcluster_wal::fsync::{sync_all, sync_data};
 use slimcluster_wal::{disk_error, drop_cached};
 
+use super::open_files::{Descriptor, with_room};
 use super::{File, Folder, MAIN_FILE};
+use crate::answer::lock;
 use crate::scratch::{self, GrowthLimit};
 
 pub struct StdFolder {
@@ -27,13 +29,13 @@ pub struct StdFolder {
     main: &'static str,
     /// The conversion has ended, so `main` no longer applies.
     is_main_renamed: AtomicBool,
-    /// Stays open, so that a sync needs no free descriptor.
-    directory: fs::File,
+    directory: Arc<Descriptor>,
+    /// The files that the store uses. They must learn of each change of their names.
+    files: Mutex<Vec<Weak<Descriptor>>>,
 }
 
 pub struct StdFile {
-    path: PathBuf,
-    file: fs::File,
+    file: Arc<Descriptor>,
     /// Keeps a temporary file from filling the disk. Other files have none.
     scratch_limit: Option<GrowthLimit>,
 }
@@ -49,7 +51,12 @@ impl StdFolder {
             path: path.to_owned(),
             main,
             is_main_renamed: false.into(),
-            directory: with_path(path, files::open_for_sync(path))?,
+            directory: Descriptor::new(
+                path.to_owned(),
+                with_path(path, with_room(|| files::open_for_sync(path)))?,
+                true,
+            ),
+            files: Mutex::default(),
         }))
     }
 
@@ -64,6 +71,23 @@ impl StdFolder {
         self.is_main_renamed.store(true, Ordering::Relaxed);
     }
 
+    /// Lets the open files outlive the deletion of the folder, for a backup that still reads them.
+    pub fn keep_files_open(&self) {
+        if Descriptor::may_detach() {
+            let files: Vec<_> = lock(&self.files).iter().filter_map(Weak::upgrade).collect();
+            files.iter().for_each(Descriptor::detach);
+        }
+    }
+
+    fn files_at(&self, path: &Path) -> Vec<Arc<Descriptor>> {
+        lock(&self.files).iter().filter_map(Weak::upgrade).filter(|file| file.is_at(path)).collect()
+    }
+
+    /// The file at `path` will be deleted or replaced. Its users must go on with the old one.
+    fn detach(&self, path: &Path) {
+        self.files_at(path).iter().for_each(Descriptor::detach);
+    }
+
     fn main(&self) -> &'static str {
         if self.is_main_renamed.load(Ordering::Relaxed) { MAIN_FILE } else { self.main }
     }
@@ -74,9 +98,23 @@ impl StdFolder {
 
     fn file(&self, name: &str, is_new: bool) -> Result<Arc<dyn File>, DiskError> {
         let path = self.path_of(name);
-        let opened = files::open(fs::File::options().read(true).write(true).create(is_new).truncate(is_new), &path);
+        if is_new {
+            self.detach(&path);
+        }
+        let opened = with_room(|| {
+            files::open(fs::File::options().read(true).write(true).create(is_new).truncate(is_new), &path)
+        });
         let file = if is_new { in_folder(&path, opened) } else { with_path(&path, opened) }?;
-        Ok(Arc::new(StdFile { path, file, scratch_limit: None }))
+        // The main file of a conversion gets another name without a call of this folder.
+        let file = if name == MAIN_FILE && self.main() != MAIN_FILE {
+            Descriptor::permanent(path, file)
+        } else {
+            Descriptor::new(path, file, false)
+        };
+        let mut files = lock(&self.files);
+        files.retain(|file| file.strong_count() > 0);
+        files.push(Arc::downgrade(&file));
+        Ok(Arc::new(StdFile { file, scratch_limit: None }))
     }
 }
 
@@ -84,7 +122,7 @@ impl Folder for StdFolder {
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names: Vec<String> =
-            in_folder(&self.path, fs::read_dir(&self.path).and_then(|all| all.map(name).collect()))?;
+            in_folder(&self.path, with_room(|| fs::read_dir(&self.path)).and_then(|all| all.map(name).collect()))?;
         // Hides the old file of a conversion, and lists the main file under its usual name.
         let own =
             names.into_iter().filter(|name| !files::is_hidden(name) && (name == self.main() || name != MAIN_FILE));
@@ -103,25 +141,29 @@ impl Folder for StdFolder {
         let (file, folder) =
             in_folder(&self.path, scratch::create(&self.path, |folder| tempfile::tempfile_in(folder)))?;
         let scratch_limit = Some(GrowthLimit::new(&folder, &self.path));
-        Ok(Arc::new(StdFile { path: folder.join("(temporary file)"), file, scratch_limit }))
+        Ok(Arc::new(StdFile { file: Descriptor::permanent(folder.join("(temporary file)"), file), scratch_limit }))
     }
 
     fn available_bytes(&self) -> Option<u64> {
-        available_bytes(&self.directory, &self.path)
+        available_bytes(&*self.directory.file().ok()?, &self.path)
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let from = self.path.join(from);
-        in_folder(&from, files::replace_open_file(&from, &self.path.join(to)))
+        let (from, to) = (self.path.join(from), self.path.join(to));
+        self.detach(&to);
+        let rename = || files::replace_open_file(&from, &to);
+        // The store has one handle of the file that it renames.
+        in_folder(&from, self.files_at(&from).pop().map_or_else(rename, |file| file.move_to(to.clone(), rename)))
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let path = self.path_of(name);
+        self.detach(&path);
         in_folder(&path, files::remove_file(&path))
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        synced(&self.path, sync_all(&self.directory))
+        synced(&self.path, sync_all(&*with_path(&self.path, self.directory.file())?))
     }
 }
 
@@ -129,23 +171,32 @@ impl StdFile {
     /// Opens a file for reading.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
         let file = with_path(path, files::open(fs::File::options().read(true), path))?;
-        Ok(StdFile { path: path.to_owned(), file, scratch_limit: None })
+        Ok(StdFile { file: Descriptor::permanent(path.to_owned(), file), scratch_limit: None })
+    }
+
+    fn with<T>(&self, call: impl FnOnce(&fs::File) -> io::Result<T>) -> Result<T, DiskError> {
+        self.file.file().and_then(|file| call(&file)).or_else(|error| with_path(&self.file.path(), Err(error)))
+    }
+
+    fn opened(&self) -> Result<Arc<fs::File>, DiskError> {
+        self.file.file().or_else(|error| with_path(&self.file.path(), Err(error)))
     }
 }
 
 impl File for StdFile {
     fn name(&self) -> String {
-        self.path.display().to_string()
+        self.file.path().display().to_string()
     }
 
     fn bytes(&self) -> Result<u64, DiskError> {
-        Ok(with_path(&self.path, self.file.metadata())?.len())
+        Ok(self.with(fs::File::metadata)?.len())
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let file = self.opened()?;
         let mut done = 0;
         while done < buffer.len() {
-            match self.file.read_at(&mut buffer[done..], offset + done as u64) {
+            match file.read_at(&mut buffer[done..], offset + done as u64) {
                 Ok(0) => break,
                 Ok(count) => done += count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -158,26 +209,28 @@ impl File for StdFile {
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         if let Some(limit) = &self.scratch_limit {
-            with_path(&self.path, limit.check(&self.file, offset + bytes.len() as u64))?;
+            self.with(|file| limit.check(file, offset + bytes.len() as u64))?;
         }
-        with_path(&self.path, self.file.write_all_at(bytes, offset))
+        self.with(|file| file.write_all_at(bytes, offset))
     }
 
     fn drop_cached(&self, bytes: Range<u64>) {
         // After a failure, the background check for damage reads the kernel's page cache instead of the disk.
-        let _ = drop_cached(&self.file, bytes);
+        let _ = self.opened().map(|file| drop_cached(&file, bytes));
     }
 
     fn borrows_space(&self) -> bool {
-        self.scratch_limit.as_ref().is_some_and(|limit| limit.space_shared_by(&self.file).is_some())
+        self.scratch_limit
+            .as_ref()
+            .is_some_and(|limit| self.opened().is_ok_and(|file| limit.space_shared_by(&file).is_some()))
     }
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError> {
-        with_path(&self.path, self.file.set_len(bytes))
+        self.with(|file| file.set_len(bytes))
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        synced(&self.path, sync_data(&self.file))
+        sync_data(&*self.opened()?).or_else(|error| synced(&self.file.path(), Err(error)))
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Store {
 
 enum StoreState {
     Closed,
+    /// Like `Closed`, but images stay readable.
+    Removed,
     /// The first checkpoint has met a full disk. The next attempt continues it: a new one would take more space.
     Opening(OpenStore),
     Open(OpenStore),
@@ -125,7 +127,7 @@ impl Store {
     /// Returns a snapshot of the current version, for another node or a backup.
     pub fn export(&mut self) -> Result<Arc<dyn Image>, DiskError> {
         self.with_open(|open, pages| {
-            let pin = pages.versions.pin().map_err(|error| DiskError::Failed(error.to_string()))?;
+            let pin = pages.versions.pin_for_image().map_err(|error| DiskError::Failed(error.to_string()))?;
             Ok(Arc::new(ExportedImage::new(&open.version, pin)?) as _)
         })
     }
@@ -149,6 +151,21 @@ impl Store {
     pub fn give_up(&mut self) {
         let reason = "this node takes the database from another one: try again, or use another node";
         self.close_with_error(PageError::Unavailable(reason.to_owned()));
+    }
+
+    /// Lets go of the files, which will be deleted. A backup that reads an image may finish.
+    pub fn close_for_removal(&mut self) {
+        self.report_to_writers(Some(PageError::Removed));
+        self.pages.versions.close_except_images(PageError::Removed);
+        self.pages.checkpoints.close();
+        self.state = StoreState::Removed;
+    }
+
+    /// The node has left out this many upkeeps, because it has many idle stores.
+    pub fn skip_upkeeps(&mut self, count: u32) {
+        if let Some(open) = self.state.as_open() {
+            open.scrub.skip(count);
+        }
     }
 
     /// Background work: drives the checkpoints, scrubs a part of the files, and restores a deleted main file.
@@ -181,6 +198,9 @@ impl Store {
 
     /// The orderly stop: ends all transactions, and brings the main file up to date.
     pub fn close(&mut self) -> Result<(), DiskError> {
+        if let StoreState::Removed = self.state {
+            return Ok(());
+        }
         let stopped = PageError::stopped();
         self.report_to_writers(Some(stopped.clone()));
         self.pages.versions.close(stopped.clone());
@@ -199,7 +219,7 @@ impl Store {
     fn try_open(&mut self, folder: &Arc<dyn Folder>) -> Result<OpenStore, DiskError> {
         let mut open = match std::mem::replace(&mut self.state, StoreState::Closed) {
             StoreState::Opening(open) => open,
-            StoreState::Closed | StoreState::Open(_) => OpenStore::new(&self.pages, folder)?,
+            StoreState::Closed | StoreState::Removed | StoreState::Open(_) => OpenStore::new(&self.pages, folder)?,
         };
         if let Err(error) = open.finish_checkpoint(&self.pages) {
             self.state = StoreState::Opening(open);
@@ -244,21 +264,29 @@ impl Store {
 }
 
 impl OpenStore {
-    /// Loads the files, and begins a checkpoint, because a start must not append to an old journal or manifest.
+    /// Loads the files. Unless they are clean, it begins a checkpoint, because a start must not append to an old journal
+    /// or manifest.
     fn new(pages: &Pages, folder: &Arc<dyn Folder>) -> Result<Self, DiskError> {
-        let names = folder.list()?;
+        let mut names = folder.list()?;
         if !names.iter().any(|name| name == MANIFEST) {
             create(&**folder, &names)?;
+            names = folder.list()?;
         }
         let cache = pages.host.cache().map(|cache| cache.open(Arc::clone(&pages.cache_counts)));
         let mut version = manifest::load(folder, cache)?;
         // Verifies the first block. If another program has written to the main file, SQLite's header there has changed.
         version.read(0, &mut { ZEROS })?;
         let mut last_file = names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0);
-        let journal = next_journal(&mut version, &mut last_file)?;
-        let running = Some(RunningCheckpoint { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
-        let version = Arc::new(version);
-        pages.checkpoints.begin(Arc::clone(&version), last_file);
+        let (version, journal, running) = if let Some(journal) = journal_of_clean_files(&version, &names)? {
+            pages.checkpoints.inherit(Manifest::inherit(&**folder)?);
+            (Arc::new(version), RecordWriter::new(journal), None)
+        } else {
+            let journal = next_journal(&mut version, &mut last_file)?;
+            let running = RunningCheckpoint { layers: version.layers.len(), journal: Arc::clone(&journal.file) };
+            let version = Arc::new(version);
+            pages.checkpoints.begin(Arc::clone(&version), last_file);
+            (version, journal, Some(running))
+        };
         Ok(OpenStore {
             version,
             journal,
@@ -336,6 +364,16 @@ impl OpenStore {
         }
         self.scrub.step(&self.version, pages.limits.step_blocks)
     }
+}
+
+/// Returns the empty journal if the last checkpoint has deleted all other numbered files. That is its last step, so
+/// everything is durable, and the store can open without a write. A node may open thousands of stores at its start.
+fn journal_of_clean_files(version: &Version, names: &[String]) -> Result<Option<Arc<dyn File>>, DiskError> {
+    let numbered: Vec<&String> = names.iter().filter(|name| number_of(name).is_some()).collect();
+    let &[name] = &numbered[..] else { return Ok(None) };
+    let journal = version.main.folder.open(name)?;
+    // The main file of an imported image is longer.
+    Ok((journal.bytes()? == 0 && version.main.file.bytes()? == version.position.ledger.bytes).then_some(journal))
 }
 
 /// Prepares a checkpoint: makes the newest blocks a layer, reserves a file number for each layer, and begins the

@@ -197,7 +197,11 @@ impl Version {
         } else {
             let read = self.layers.iter().rev().find_map(|layer| layer.read(number, block));
             let read = read.unwrap_or_else(|| self.main.read(source, number, block));
-            read.map_err(|error| self.main.damage.get_or_init(|| error).clone())?;
+            read.map_err(|error| match error {
+                // The file could not be opened, because the process has no free descriptor.
+                DiskError::Full(_) => error,
+                _ => self.main.damage.get_or_init(|| error).clone(),
+            })?;
         }
         Ok(())
     }

@@ -40,6 +40,8 @@ struct Pinned {
     version: Arc<Version>,
     /// The blocks that checkpoints have overwritten since.
     saved: Option<SpillFile>,
+    /// A backup or another node reads this version. It is no transaction.
+    is_image: bool,
 }
 
 /// The readers whose blocks a checkpoint overwrites.
@@ -62,7 +64,7 @@ impl Versions {
         let version = current.clone()?;
         let head = version.position.ledger.head;
         let bytes = version.position.ledger.bytes;
-        let reader = Arc::new(Mutex::new(Ok(Pinned { version, saved: None })));
+        let reader = Arc::new(Mutex::new(Ok(Pinned { version, saved: None, is_image: false })));
         // Ended readers are removed only when the list is full, which keeps the average cost of a pin constant.
         if readers.len() == readers.capacity() {
             readers.retain(|reader| reader.strong_count() > 0);
@@ -70,6 +72,32 @@ impl Versions {
         }
         readers.push(Arc::downgrade(&reader));
         Ok(Pin { head, bytes, reader })
+    }
+
+    pub(super) fn pin_for_image(&self) -> Result<Pin, PageError> {
+        let pin = self.pin()?;
+        if let Ok(pinned) = &mut *lock(&pin.reader) {
+            pinned.is_image = true;
+        }
+        Ok(pin)
+    }
+
+    /// Ends the transactions that read another version than the current one.
+    pub fn end_old_transactions(&self, why: &'static str) {
+        let head = self.current().ok().map(|version| version.position.ledger.head);
+        let readers = lock(&self.0).readers.clone();
+        for reader in readers.iter().filter_map(Weak::upgrade) {
+            let mut reader = lock(&reader);
+            if reader.as_ref().is_ok_and(|it| !it.is_image && Some(it.version.position.ledger.head) != head) {
+                *reader = Err(why);
+            }
+        }
+    }
+
+    /// Like `close`, but images stay readable.
+    pub fn close_except_images(&self, error: PageError) {
+        let _old = std::mem::replace(&mut lock(&self.0).current, Err(error));
+        self.end_old_transactions("the database was removed");
     }
 
     /// Makes `version` the one that new readers get. Returns the version before.
@@ -110,14 +138,14 @@ impl Pin {
     /// The block from the shared cache, if that has it as of this version.
     pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
         let reader = lock(&self.reader);
-        let Pinned { version, saved } = reader.as_ref().ok()?;
+        let Pinned { version, saved, .. } = reader.as_ref().ok()?;
         // The cache follows the main file, so it may have a newer content for a block that was saved.
         if saved.as_ref().is_some_and(|saved| saved.contains(number)) { None } else { version.cached(number) }
     }
 
     pub fn read(&self, source: ReadSource, number: u32, block: &mut Block) -> Result<(), PageError> {
         let reader = lock(&self.reader);
-        let Pinned { version, saved } = reader.as_ref().map_err(|why| PageError::Expired(why))?;
+        let Pinned { version, saved, .. } = reader.as_ref().map_err(|why| PageError::Expired(why))?;
         match saved.as_ref().map_or(Ok(false), |saved| saved.read(number, block)) {
             Ok(true) => {
                 sometimes(Situation::SavedBlockRead);

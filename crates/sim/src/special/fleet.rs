@@ -262,7 +262,7 @@ impl Scenario for Script {
                 let errors = write.runs.iter().map(|run| run.header().wall_time.0.abs_diff(EPOCH + fleet.now));
                 notes.worst_date = errors.fold(notes.worst_date, u64::max);
             }
-            Output::Durable(index) => process.app.on_disk.iter().for_each(|copy| copy.backlog.on_durable(*index)),
+            Output::Durable(index) => process.app.on_disk.iter().for_each(|copy| copy.backlogs.on_durable(*index)),
             Output::Submitted { request, outcomes } => fleet.on_submitted(at, *request, outcomes)?,
             Output::ReadReady { request, index: Ok(index) } => {
                 if let Some((_, began, confirmed)) = process.app.read.as_mut().filter(|read| read.0 == *request) {

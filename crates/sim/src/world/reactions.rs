@@ -44,7 +44,7 @@ impl Scenario for Trial {
                     world.ours().iter().map(|place| place.address).chain(world.stranger_addresses()).collect();
                 world.later(MILLISECOND, move |world| world.deliver(at, Input::Discovered(addresses)));
             }
-            Output::Durable(index) => world.copy(at).into_iter().for_each(|copy| copy.backlog.on_durable(*index)),
+            Output::Durable(index) => world.copy(at).into_iter().for_each(|copy| copy.backlogs.on_durable(*index)),
             Output::GiveUpDamaged => world.check_given_up(at.place)?,
             Output::Renamed { node, generation } => {
                 world.callers(at).into_iter().for_each(|callers| callers.rename(*node, *generation));

@@ -1,5 +1,6 @@
 //! The integration tests of the simulator. They are one program, because linking several programs takes longer.
 
+mod catalog;
 mod evidence;
 mod kit;
 mod linearizability;

@@ -13,7 +13,7 @@ use slimcluster_core::machine::BUILT_IN;
 use slimcluster_core::{GroupId, Index, MachineId, Run, RunKind};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::boxed::SyncBoxFuture;
 use crate::driver::{FinalLog, Request};
@@ -22,6 +22,7 @@ use crate::{Cluster, ReplicateError, Result, StateMachine as _};
 
 /// How long a read waits for the state machines to apply the committed entries.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The answer of [`committed_log`].
 #[derive(Clone, Debug)]
@@ -129,19 +130,16 @@ impl Cluster {
 
     /// The last entry up to `end` that all on-disk state machines have applied. They run on their own threads, and may
     /// lag behind the machines in memory.
-    async fn applied_on_disks(&self, mut end: Index) -> Index {
+    async fn applied_on_disks(&self, end: Index) -> Index {
         let deadline = Instant::now() + APPLY_WAIT_MAX;
-        for disk in self.shared().disks().all().values() {
-            // The backlog is the queue of commands for this machine. `readable` is the last one that it has applied.
-            let wanted = disk.backlog.last().index.min(end);
-            let mut state = disk.availability.subscribe();
-            let has_followed = state.wait_for(|state| state.readable.unwrap_or_default().index() >= wanted);
-            // This machine is still behind, so the result ends with its last applied command.
-            if timeout_at(deadline, has_followed).await.is_err() {
-                end = end.min(disk.availability.borrow().readable.unwrap_or_default().index());
+        loop {
+            match self.shared().disks().backlogs().first_unapplied() {
+                // A machine is still behind, so the result ends before its next command.
+                Some(first) if first <= end && Instant::now() >= deadline => return Index(first.0 - 1),
+                Some(first) if first <= end => sleep(APPLY_POLL_INTERVAL).await,
+                _ => return end,
             }
         }
-        end
     }
 }
 

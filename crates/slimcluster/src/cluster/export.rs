@@ -24,13 +24,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::base::boxed::SyncBoxFuture;
-use crate::driver::{DiskThread, Refusal, Request};
+use crate::driver::{DiskRunner, Refusal, Request};
 use crate::storage::SnapshotStore;
 use crate::{Cluster, ProblemKind, ReplicateError, Result};
 
 /// Enough for some gigabytes on a slow disk.
 const SAVED_WITHIN: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// An export starts over for this long if its snapshot has a machine that the node lacks.
+const RETRIES_FOR: Duration = Duration::from_secs(60);
 /// The pause before another attempt. A machine makes its next image only after its unused one has expired.
 const IMAGES_END_WITHIN: Duration = Duration::from_millis(4_500);
 /// The export fails after this many unserved image requests of peers. A peer asks 40 times before it turns to the next
@@ -76,7 +79,7 @@ struct ConsistentState {
 /// # For extensions: a copy of the state
 impl Cluster {
     /// Saves the state of all machines at one entry of the log, with every write that was acknowledged before the call.
-    /// `slimcluster-backup` and `GET /admin/backup` build on this.
+    /// `slimcluster-backup` and `GET /admin/backup` build on this. [`Export::into_sections`] gives the bytes.
     ///
     /// During a deployment, the old build may be unable to read a state that the new one has saved.
     ///
@@ -112,15 +115,16 @@ impl Cluster {
     async fn consistent_state(&self) -> Result<ConsistentState, String> {
         // Only one export runs at a time, because a machine has only one image at a time.
         let _exporting = self.shared().disks().exporting.lock().await;
+        let began = std::time::Instant::now();
         loop {
-            let disks = self.shared().disks().all();
+            let disks = self.shared().disks();
             // A machine whose state is missing or damaged, or whose disk is full, is no source for a backup.
             let problems = self.status().problems;
             if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::StateOnDisk) {
                 return Err(format!("{}; ask another node", problem.text));
             }
-            // The requests for images last as long as these guards.
-            let image_requests: Vec<_> = disks.values().map(|disk| disk.backlog.cut_at_next_snapshot()).collect();
+            // The request for images lasts as long as this guard.
+            let image_request = disks.backlogs().cut_at_next_snapshot();
             let (head, store) = self.snapshot_with(self.status().applied_index).await.ok_or("this node is stopping")?;
             let index = head.baseline.last.index;
             // The snapshot records the last command of each on-disk machine. These are the `needs`: each image must end
@@ -131,21 +135,30 @@ impl Cluster {
                 Ok::<_, String>((snapshot, needs))
             };
             let (snapshot, needs) = spawn_blocking(open).await.map_err(|error| error.to_string())??;
-            let mut images = Vec::new();
             let count = needs.len();
+            let mut wanted = Vec::new();
             for (name, last) in needs {
-                let disk = disks.get(&name).ok_or_else(|| {
-                    format!(
-                        "this node has not attached {name:?}, an on-disk state machine of the cluster; ask another node"
-                    )
-                })?;
-                images.extend(image_at(disk, last).await.map(|image| (name, image)));
+                match disks.get(&name) {
+                    // All machines make their images at the same time.
+                    Some(disk) => wanted.push((disk.backlog.image_at(last), disk, last)),
+                    // The machine was removed after the snapshot, or is just being attached.
+                    None if disks.backlogs().is_catalog_in_force() && began.elapsed() < RETRIES_FOR => {}
+                    None => {
+                        return Err(format!(
+                            "this node has not attached {name:?}, an on-disk state machine of the cluster; ask another node"
+                        ));
+                    }
+                }
+            }
+            let mut images = Vec::new();
+            for (_kept, disk, last) in wanted {
+                images.extend(image_at(&disk, last).await.map(|image| (disk.name.to_string(), image)));
             }
             if images.len() == count {
                 return Ok(ConsistentState { head, snapshot, images });
             }
             // A machine has missed the point. Release everything, and start over.
-            drop((images, image_requests));
+            drop((images, image_request));
             sleep(IMAGES_END_WITHIN).await;
         }
     }
@@ -167,7 +180,7 @@ impl Cluster {
 
 /// Waits for the image that ends with the command `last`. Returns `None` if the machine has no such image, and will
 /// make none.
-async fn image_at(disk: &DiskThread, last: LogId) -> Option<Arc<dyn Image>> {
+async fn image_at(disk: &DiskRunner, last: LogId) -> Option<Arc<dyn Image>> {
     loop {
         // Check this before looking for the image. In the other order, the machine could make the image and move on
         // between the two calls, and both would fail.

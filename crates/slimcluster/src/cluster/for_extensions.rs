@@ -40,3 +40,8 @@ pub fn machines_with(cluster: &Cluster, variant: &str) -> Vec<String> {
     cluster.shared().late_attach().on_disks_searched();
     cluster.shared().machines_with(variant)
 }
+
+/// The limit of this process for open descriptors (`ulimit -n`).
+pub fn descriptor_limit() -> u64 {
+    crate::os::descriptors::limit()
+}

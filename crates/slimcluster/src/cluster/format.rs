@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use slimcluster_core::format::FORMAT_CATALOG;
 use slimcluster_core::format::FORMAT_RAISED;
 
 use crate::driver::Request;
@@ -56,4 +57,9 @@ pub fn has_format_6(cluster: &Cluster) -> bool {
 /// [`Refused::Unreadable`] names the nodes with an older build.
 pub async fn use_format_6(cluster: &Cluster) -> Result<(), Refused> {
     cluster.use_format(FORMAT_RAISED).await
+}
+
+/// The names of the nodes whose builds cannot read format 10, and so are older than release 0.1.9.
+pub fn nodes_before_format_10(cluster: &Cluster) -> Vec<String> {
+    cluster.shared().names_of(cluster.shared().format().older_than(FORMAT_CATALOG))
 }

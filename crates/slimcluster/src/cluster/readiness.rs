@@ -20,7 +20,7 @@ impl Cluster {
         let status = self.status();
         let reason = reason_not_ready(&status, self.has_consensus())?;
         let may_lack_database =
-            matches!(status.stage, Stage::WaitingForMachine { .. }) && !self.shared().disks().all().is_empty();
+            matches!(status.stage, Stage::WaitingForMachine { .. }) && !self.shared().disks().is_empty();
         Some(if may_lack_database { format!("{reason}. {LATE_DATABASES}") } else { reason })
     }
 

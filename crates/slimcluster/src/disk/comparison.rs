@@ -1,78 +1,62 @@
 //! Detects diverging replicas of an on-disk state machine.
 //!
-//! Once a second, each node sends its *bookmark* to its peers: the position of its last applied command, with a digest
-//! of the changes up to there. A peer with another digest at the same position causes the health problem
+//! After each upkeep, a node sends the machine's *bookmark* to its peers: the position of its last applied command,
+//! with a digest of the changes up to there. A peer with another digest at the same position causes the health problem
 //! `replicas_differ`.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use slimcluster_core::Instant;
-use slimcluster_core::machine::disk::Comparison;
-use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::Bookmark;
-use crate::base::spawn::boxed;
-use crate::driver::DiskThread;
-use crate::services::{RuntimeWatch, difference};
-use crate::{Cluster, Message, MessageError, NodeId, Problem, ProblemKind};
+use crate::driver::{DiskRunner, Shared};
+use crate::services::difference;
+use crate::{Cluster, NodeId, Problem, ProblemKind};
 
-const SEND_EVERY: Duration = Duration::from_secs(1);
-/// All machines of a node send at multiples of this time, so that their messages share turns and system calls.
-const SHARED_TICK: Duration = Duration::from_millis(100);
+/// The name of a machine follows.
+const TOPICS: &str = "slimcluster/digest/";
 
-pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> Result<(), MessageError> {
-    let topic = format!("slimcluster/digest/{name}");
-    let mut heard = cluster.subscribe(&topic)?;
-    // Reports a problem if the tokio runtime drops this task. That covers the tasks of `transfer.rs`, too, because they
-    // run on the same runtime.
-    let watch = RuntimeWatch::new(cluster, format!("the exchange of {name:?} with the other nodes"));
-    let cluster = cluster.unowned();
-    let name = name.to_owned();
-    let thread = Arc::clone(thread);
-    tokio::spawn(boxed(async move {
-        let mut comparison = Comparison::default();
-        let clock = cluster.shared().clock();
-        let first = Instant::from_micros(clock.now().as_micros().next_multiple_of(SHARED_TICK.as_micros() as u64));
-        let mut ticks = interval_at(clock.at(first), SEND_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        loop {
-            tokio::select! {
-                message = heard.next() => match message {
-                    Some(Message::Heard { from, bytes }) => {
-                        if let Ok(bookmark) = Bookmark::from_bytes(&bytes) {
-                            // The backlog, the machine's queue of commands, also has this node's recent bookmarks to
-                            // compare with.
-                            comparison.on_bookmark(clock.now(), &thread.backlog, from, bookmark);
-                        }
-                    }
-                    // The subscription has overflowed. The peers send their bookmarks again in a second.
-                    Some(Message::Missed { .. }) => {}
-                    // The node has stopped, so the end of this task is no problem.
-                    None => return watch.end(),
-                },
-                _ = ticks.tick() => {
-                    // This node has no bookmark while its state is unreadable.
-                    let own_bookmark = thread.availability.borrow().readable;
-                    if let Some(bookmark) = own_bookmark {
-                        for peer in peers(&cluster) {
-                            // A failure does no harm, because the next tick sends the bookmark again.
-                            let _ = cluster.send(peer, &topic, bookmark.to_bytes());
-                        }
-                    }
-                    // The names of the peers whose digests equal this node's (`true`), or differ from it (`false`).
-                    let mut names = |are_equal| cluster.shared().names_of(&comparison.peers(clock.now(), are_equal));
-                    let differing_peers = names(false);
-                    let equal_peers = names(true);
-                    // The text of the health problem, or `None` if no peer differs.
-                    let text = difference(&name, differing_peers, equal_peers);
-                    thread.health().replica_difference =
-                        text.map(|text| Problem::new(ProblemKind::ReplicasDiffer, text));
-                }
-            }
+/// Compares the bookmarks that the peers send about any machine.
+pub(super) fn listen(cluster: &Cluster) {
+    // The node owns the listener, so the listener must not own the node.
+    let shared = Arc::downgrade(cluster.shared());
+    cluster.listen_in_folder(TOPICS, move |from, name, bytes| {
+        if let Some(shared) = shared.upgrade()
+            && let Some(runner) = shared.disks().get(name)
+            && let Ok(bookmark) = Bookmark::from_bytes(bytes)
+        {
+            judge(&shared, &runner, Some((from, bookmark)));
         }
-    }));
-    Ok(())
+    });
+}
+
+pub(super) fn send(cluster: &Cluster, runner: &Arc<DiskRunner>, bookmark: Bookmark) {
+    let topic = format!("{TOPICS}{}", runner.name);
+    for peer in peers(cluster) {
+        // A failure does no harm, because the next upkeep sends the bookmark again.
+        let _ = cluster.send(peer, &topic, bookmark.to_bytes());
+    }
+    judge(cluster.shared(), runner, None);
+}
+
+/// Updates the health problem, after the bookmark of a peer or when time has passed.
+fn judge(shared: &Shared, runner: &Arc<DiskRunner>, heard: Option<(NodeId, Bookmark)>) {
+    let now = shared.clock().now();
+    let mut is_new = false;
+    runner.change_health(shared, |health| {
+        if let Some((from, bookmark)) = heard {
+            // The backlog, the machine's queue of commands, also has this node's recent bookmarks to compare with.
+            health.comparison.on_bookmark(now, &runner.backlog, from, bookmark);
+        }
+        // The names of the peers whose digests equal this node's (`true`), or differ from it (`false`).
+        let mut names = |are_equal| shared.names_of(&health.comparison.peers(now, are_equal));
+        let differing_peers = names(false);
+        let equal_peers = if differing_peers.is_empty() { Vec::new() } else { names(true) };
+        let problem = difference(&runner.name, differing_peers, equal_peers);
+        is_new = problem.is_some() && health.replica_difference.is_none();
+        health.replica_difference = problem.map(|text| Problem::new(ProblemKind::ReplicasDiffer, text));
+    });
+    if is_new {
+        runner.wake();
+    }
 }
 
 /// The other voters and learners.

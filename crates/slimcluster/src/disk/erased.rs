@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use slimcluster_core::LogId;
-use slimcluster_core::machine::disk::{DiskMachine, RawBatch};
+use slimcluster_core::machine::disk::{DiskMachine, RawBatch, UnknownFiles};
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, check_command};
-use slimcluster_wal::{FolderLock, Labeller, MachineFiles};
+use slimcluster_wal::{FolderLock, Labeller, MachineFiles, SharedLock};
 
 use super::{Batch, Bookmark, DiskError, DiskStateMachine, Image};
 use crate::error::Refused;
@@ -23,20 +23,39 @@ pub(crate) struct Erased<M> {
     machine: M,
     files: MachineFiles,
     is_stopping: Arc<AtomicBool>,
-    /// These two fields come after `machine`, so that the machine closes its files first.
+    /// Set for a machine that the catalog may list, and so remove.
+    close_for_removal: Option<fn(&mut M)>,
+    /// These fields come after `machine`, so that the machine closes its files first.
     labeller: Option<Labeller>,
     lock: Option<FolderLock>,
+    /// A listable machine has this lock instead, which needs no descriptor of its own.
+    shared_lock: Option<SharedLock>,
 }
 
 impl<M> Erased<M> {
     pub fn new(machine: M, files: MachineFiles, is_stopping: Arc<AtomicBool>) -> Self {
-        Erased { machine, files, is_stopping, labeller: None, lock: None }
+        Erased { machine, files, is_stopping, close_for_removal: None, labeller: None, lock: None, shared_lock: None }
     }
 
-    /// Returns the writer of the label. The first call also locks the folder against other processes.
+    pub fn listable(self, close_for_removal: Option<fn(&mut M)>) -> Self {
+        Erased { close_for_removal, ..self }
+    }
+
+    /// Locks the folder against other processes, and against an earlier node of this one.
+    fn lock(&mut self) -> Result<(), DiskError> {
+        match (self.close_for_removal, &self.lock, &self.shared_lock) {
+            (None, None, _) => self.lock = Some(self.files.lock()?),
+            (Some(_), _, None) => self.shared_lock = Some(self.files.lock_shared()?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the writer of the label. The first call also locks and creates the folder.
     fn labeller(&mut self) -> Result<&mut Labeller, DiskError> {
-        if self.lock.is_none() {
-            self.lock = Some(self.files.lock()?);
+        if self.labeller.is_none() {
+            self.lock()?;
+            self.files.create_folder()?;
         }
         match &mut self.labeller {
             Some(labeller) => Ok(labeller),
@@ -53,8 +72,9 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
         // This calls the closure only if a received image waits. Without one, a vanished folder is not replaced,
         // because it may come back with the only copy of the state.
         self.files.import(|file| {
-            if let Some(lock) = &mut self.lock {
-                self.files.replace_vanished_folder(lock)?;
+            match &mut self.lock {
+                Some(lock) => self.files.replace_vanished_folder(lock)?,
+                None => self.files.create_folder()?,
             }
             self.machine.import(folder, file)
         })?;
@@ -99,6 +119,21 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
         if let Some(labeller) = &mut self.labeller {
             labeller.on_damage(reason);
         }
+    }
+
+    fn remove_before(&mut self, entry: LogId, unknown: UnknownFiles) -> Result<bool, DiskError> {
+        self.lock()?;
+        let are_outdated = self.files.known_command()?.map_or(unknown == UnknownFiles::Remove, |it| it < entry);
+        if let (true, Some(close)) = (are_outdated, self.close_for_removal) {
+            close(&mut self.machine);
+            self.labeller = None;
+            self.files.remove()?;
+        }
+        Ok(are_outdated)
+    }
+
+    fn before_first_batch(&mut self, first: LogId) -> Result<(), DiskError> {
+        self.labeller()?.before_first_batch(first)
     }
 }
 

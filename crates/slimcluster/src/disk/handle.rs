@@ -13,26 +13,26 @@ use std::time::{Duration, Instant};
 
 use slimcluster_core::io::CommandKind;
 use slimcluster_core::machine::decode_reply;
-use slimcluster_core::machine::disk::{CODEC_DISK, Trouble};
+use slimcluster_core::machine::disk::{CODEC_DISK, Listing, Trouble};
 use slimcluster_core::{LogId, MachineId};
 
 use super::erased::encode;
 use super::{Bookmark, DiskStateMachine};
 use crate::base::time::until;
-use crate::driver::{Availability, DiskThread};
+use crate::driver::{Availability, DiskRunner};
 use crate::replicated::{Attachment, Retries, checked_version};
 use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError};
 
 /// A state on disk that all nodes share. Clones are cheap, and every method works on every node, leader or not.
 pub struct OnDisk<M: DiskStateMachine> {
     pub(super) attachment: Attachment,
-    thread: Arc<DiskThread>,
+    pub(super) runner: Arc<DiskRunner>,
     reader: M::Reader,
 }
 
 impl<M: DiskStateMachine> OnDisk<M> {
-    pub(super) fn new(attachment: Attachment, thread: Arc<DiskThread>, reader: M::Reader) -> Self {
-        OnDisk { attachment, thread, reader }
+    pub(super) fn new(attachment: Attachment, runner: Arc<DiskRunner>, reader: M::Reader) -> Self {
+        OnDisk { attachment, runner, reader }
     }
 
     /// The name that was passed to [`Cluster::replicate_on_disk`].
@@ -98,7 +98,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     pub async fn resubmit(&self, id: CommandId) -> Result<M::Reply, SubmitError> {
         let deadline = self.cluster().shared().deadline();
         // If only the wait for the machine has timed out, the command is committed, and its log index is known.
-        let index = match self.thread.answers.take_timed_out(id) {
+        let index = match self.runner.answers.take_timed_out(id) {
             Some(index) => index,
             // Otherwise ask the log.
             None => {
@@ -121,17 +121,18 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Submits an encoded command once, unless this node's replica could not apply it now.
     async fn attempt(&self, kind: CommandKind, mut bytes: Vec<u8>) -> Result<M::Reply, SubmitError> {
         let deadline = self.cluster().shared().deadline();
-        let refusal = match &self.thread.availability.borrow().trouble {
+        let refusal = match &self.runner.availability.borrow().trouble {
+            _ if self.runner.is_removed() => Some(Refused::Failed { reason: self.runner.reason_of_removal() }),
             Some(Trouble::Failed(reason)) => Some(Refused::Failed { reason: reason.clone() }),
             Some(Trouble::Unusable(reason)) => Some(Refused::StateUnusable { reason: reason.clone() }),
             Some(Trouble::Full(_)) => Some(Refused::Overloaded),
             // A full backlog would block the host, and with it all other machines. So refuse commands before that.
-            None => self.thread.backlog.is_crowded().then_some(Refused::Overloaded),
+            None => self.runner.backlog.is_crowded().then_some(Refused::Overloaded),
         };
         let outcome = refusal.map_or_else(|| self.attachment.send(kind, &mut bytes), Err)?;
         drop(bytes);
         // While no caller waits, the machine's thread pauses between batches. End that pause.
-        self.thread.wakers.batching.on_caller_waiting();
+        self.runner.wakers.batching.on_caller_waiting();
         // The host has only queued the command, so its reply is not the real one. That comes from the machine's thread.
         let (id, index, _) = self.attachment.committed(outcome.await.or(Err(SubmitError::NodeStopped))?)?;
         self.reply(id, index, deadline).await
@@ -139,7 +140,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
 
     /// Waits until the machine has applied the committed command at `index`, and returns its reply.
     async fn reply(&self, id: CommandId, index: Index, deadline: Instant) -> Result<M::Reply, SubmitError> {
-        let mut awaited = self.thread.answers.wait(index);
+        let mut awaited = self.runner.answers.wait(index);
         let answer = until(deadline, &mut awaited).await.map(Result::ok).or_else(|| {
             // A reply that comes after this line is kept for `resubmit`.
             awaited.close();
@@ -156,7 +157,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
                 None => SubmitError::NodeStopped,
             }),
             None => {
-                self.thread.answers.note_timed_out(id, index);
+                self.runner.answers.note_timed_out(id, index);
                 Err(SubmitError::Unknown { id })
             }
         }
@@ -183,7 +184,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     pub async fn local(&self) -> Result<&M::Reader, ReadError> {
         // The floor is the last command that this node may have shown before its restart. It is unknown until the node
         // has caught up.
-        let Some(local_read_floor) = self.thread.local_read_floor(self.cluster().shared()) else {
+        let Some(local_read_floor) = self.runner.local_read_floor(self.cluster().shared()) else {
             // `check_local` tells a halted node from one that is only behind.
             return Err(self.attachment.check_local().err().unwrap_or(ReadError::Behind));
         };
@@ -195,7 +196,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// this node. So it has each command that came before a job or a lock of this node. No other node is asked.
     pub async fn applied(&self) -> Result<&M::Reader, ReadError> {
         // The last command in the backlog is the newest one that the host has seen for this machine.
-        self.wait_until_readable(self.thread.backlog.last(), None).await.map(|_| &self.reader)
+        self.wait_until_readable(self.runner.backlog.awaited(), None).await.map(|_| &self.reader)
     }
 
     /// Like [`Replicated::wait_for`](crate::Replicated::wait_for). The condition is async, so that it can read on
@@ -217,28 +218,30 @@ impl<M: DiskStateMachine> OnDisk<M> {
             let changed = self.attachment.wakers.state.notified();
             // Check for a stop first, but report it only after the condition has seen the final state.
             let running = self.attachment.check_running();
-            let is_readable = self.thread.availability.borrow().readable.is_some();
+            let is_readable = self.runner.availability.borrow().readable.is_some();
             if is_readable && let Some(value) = condition(self.reader.clone()).await?.value() {
                 return Ok(value);
             }
             running?;
-            self.thread.wakers.batching.on_caller_waiting();
+            self.runner.wakers.batching.on_caller_waiting();
             changed.await;
         }
     }
 
     /// Tells the node that a reader has found its files damaged. The node then fetches the state from another one.
     pub fn report_damage(&self, reason: impl Into<String>) {
-        self.thread.backlog.report_damage(reason.into());
+        self.runner.backlog.report_damage(reason.into());
     }
 
     /// Sets a problem in the status of this node, or clears it with `None`. A machine has at most one problem of each
     /// kind. The text should name the machine.
     pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
-        let reported = &mut self.thread.health().machine_problems;
-        reported.retain(|problem| problem.kind != kind);
-        reported.extend(text.map(|text| Problem::new(kind, text)));
-        reported.sort_by_key(|problem| problem.kind);
+        self.runner.change_health(self.cluster().shared(), |health| {
+            let reported = &mut health.machine_problems;
+            reported.retain(|problem| problem.kind != kind);
+            reported.extend(text.map(|text| Problem::new(kind, text)));
+            reported.sort_by_key(|problem| problem.kind);
+        });
     }
 
     /// The fence that this handle would send now, or `None` if it has no hold. A command has one fence, so only writes
@@ -261,29 +264,29 @@ impl<M: DiskStateMachine> OnDisk<M> {
         let deadline = self.cluster().shared().deadline();
         // After this, the backlog has every acknowledged command. The machine's thread must then apply them.
         self.attachment.catch_up(by_lease, deadline).await?;
-        self.wait_until_readable(self.thread.backlog.last(), Some(deadline)).await
+        self.wait_until_readable(self.runner.backlog.awaited(), Some(deadline)).await
     }
 
     /// Waits until the state can be read, and includes `command`.
     async fn wait_until_readable(&self, command: LogId, deadline: Option<Instant>) -> Result<Bookmark, ReadError> {
         let result_of = |availability: &Availability| match (availability.readable, &availability.trouble) {
-            (Some(bookmark), _) if bookmark.last() >= command => Some(Ok(bookmark)),
+            (Some(bookmark), _) if availability.through >= command => Some(Ok(bookmark)),
             (_, Some(Trouble::Failed(reason))) => Some(Err(ReadError::Failed { reason: reason.clone() })),
             _ => availability.has_ended.then_some(Err(ReadError::ShuttingDown)),
         };
-        if let Some(result) = result_of(&self.thread.availability.borrow()) {
+        if let Some(result) = result_of(&self.runner.availability.borrow()) {
             return result;
         }
         let deadline = deadline.unwrap_or_else(|| self.cluster().shared().deadline());
-        self.thread.wakers.batching.on_caller_waiting();
-        let mut availability = self.thread.availability.subscribe();
+        self.runner.wakers.batching.on_caller_waiting();
+        let mut availability = self.runner.availability.subscribe();
         let reached = until(deadline, availability.wait_for(|availability| result_of(availability).is_some())).await;
         reached.and_then(|availability| result_of(&*availability.ok()?)).unwrap_or(Err(ReadError::Behind))
     }
 
     /// Why the machine has failed permanently, if it has.
     fn failure(&self) -> Option<String> {
-        match &self.thread.availability.borrow().trouble {
+        match &self.runner.availability.borrow().trouble {
             Some(Trouble::Failed(reason)) => Some(reason.clone()),
             _ => None,
         }
@@ -292,7 +295,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
 
 impl<M: DiskStateMachine> Clone for OnDisk<M> {
     fn clone(&self) -> Self {
-        OnDisk { attachment: self.attachment.clone(), thread: Arc::clone(&self.thread), reader: self.reader.clone() }
+        OnDisk { attachment: self.attachment.clone(), runner: Arc::clone(&self.runner), reader: self.reader.clone() }
     }
 }
 
@@ -327,7 +330,7 @@ pub async fn latest_during<M: DiskStateMachine, T>(
     let deadline = machine.cluster().shared().deadline();
     // A leader gets a mark of its term and commit index, and must confirm later that it still led at that moment.
     let mark = machine.attachment.catch_up_unconfirmed(deadline).await?;
-    machine.wait_until_readable(machine.thread.backlog.last(), Some(deadline)).await?;
+    machine.wait_until_readable(machine.runner.backlog.awaited(), Some(deadline)).await?;
     let result = work.await;
     if let Some(mark) = mark {
         machine.attachment.confirm(mark).await?;
@@ -349,6 +352,10 @@ pub fn report_stuck<M: DiskStateMachine>(machine: &OnDisk<M>, reason: impl Into<
 pub fn nodes_without<M: DiskStateMachine>(machine: &OnDisk<M>, variant: &str) -> Vec<String> {
     let shared = machine.cluster().shared();
     let own = machine.cluster().node_id();
+    // The catalog is on all nodes, and so is each machine that it lists.
+    if matches!(machine.runner.backlog.listing(), Listing::Listed(_) | Listing::Removed) {
+        return Vec::new();
+    }
     // Until this process has registered the machine in the log, the log may describe the node's previous build.
     let is_announced = shared.machines().contains_key(machine.name());
     let mut nodes = shared.nodes_without(machine.name(), variant);

@@ -7,9 +7,11 @@
 //! Each machine has a thread of its own. So a slow command delays neither locks nor other machines.
 
 // Reading order: `machine` (the trait), `batch`, `erased` (the machine as the core sees it), `attach`, `handle`,
-// `subscriber`, `transfer` and `comparison` (the tasks that talk to peers), `throttle` (slows a transfer down).
+// `subscriber`, `transfer` and `comparison` (the tasks that talk to peers), `throttle` (slows a transfer down),
+// `catalog` (databases that are created and removed at run time).
 mod attach;
 mod batch;
+pub(crate) mod catalog;
 mod comparison;
 mod erased;
 pub(crate) mod handle;

@@ -21,7 +21,7 @@ const THROTTLED_FOR: Duration = Duration::from_secs(600);
 /// The transfer of a peer has ended after this time without a request.
 const ENDED_AFTER: Duration = Duration::from_secs(60);
 
-/// The transfers of one machine from this node.
+/// The transfers from this node, one for each peer.
 #[derive(Default)]
 pub(super) struct TransferThrottle(Vec<Transfer>);
 

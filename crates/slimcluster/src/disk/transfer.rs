@@ -16,14 +16,18 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use slimcluster_core::machine::disk::{Fetch, Fetched, PieceRequest, PieceResponse};
 use slimcluster_core::snapshots::PIECE_BYTES;
-use slimcluster_wal::MachineFiles;
+use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::throttle::TransferThrottle;
+use super::{Bookmark, comparison};
 use crate::base::spawn::boxed;
-use crate::driver::DiskThread;
-use crate::{Cluster, Index, MessageError, NodeId, Receiving, log};
+use crate::driver::{DiskRunner, Exchange};
+use crate::{Cluster, Index, NodeId, Receiving, log};
+
+/// The name of a machine follows.
+const TOPICS: &str = "slimcluster/image/";
 
 /// The timeout of one request.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +40,8 @@ const DOUBLINGS_MAX: u32 = 5;
 const SOURCES_MAX: usize = 64;
 /// The pause before a peer that has no image yet is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause grows from here, because a node may fetch thousands of small images.
+const FIRST_RETRY_AFTER: Duration = Duration::from_millis(2);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 /// A partly received image is kept this long, so that its transfer can resume. Then it is deleted.
 const PARTIAL_IMAGE_KEPT_FOR: Duration = Duration::from_secs(600);
@@ -59,33 +65,26 @@ fn sources(cluster: &Cluster) -> Vec<NodeId> {
     sources
 }
 
-/// Answers the requests of other nodes, and fetches an image whenever this node needs one.
-pub(super) fn start(
-    cluster: &Cluster,
-    name: &str,
-    thread: &Arc<DiskThread>,
-    files: MachineFiles,
-    similar_file: fn(&Path) -> Option<PathBuf>,
-) -> Result<(), MessageError> {
-    let topic = format!("slimcluster/image/{name}");
+/// Answers the requests of other nodes about any machine.
+pub(super) fn answer(cluster: &Cluster) {
     let clock = cluster.shared().clock();
-    let backlog = Arc::clone(&thread.backlog);
-    let unserved_requests = Arc::clone(&thread.unserved_requests);
     // The node owns the handler, so the handler must not own the node.
     let shared = Arc::downgrade(cluster.shared());
     let throttle = Arc::new(Mutex::new(TransferThrottle::default()));
-    cluster.answer(&topic, move |peer, bytes| {
-        let backlog = Arc::clone(&backlog);
+    cluster.answer_in_folder(TOPICS, move |peer, name, bytes| {
+        let shared = shared.upgrade();
+        let runner = shared.as_ref().and_then(|shared| shared.disks().get(name));
         let throttle = Arc::clone(&throttle);
         // The throttle slows the transfer down only while the commit index moves.
-        let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index()));
-        let serve = move || Some(backlog.serve(|| clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
-        let unserved_requests = Arc::clone(&unserved_requests);
+        let commit = Index(shared.map_or(0, |shared| shared.commit_index()));
         async move {
+            let Some(runner) = runner else { return Vec::new() };
+            let backlog = Arc::clone(&runner.backlog);
+            let serve = move || Some(backlog.serve(|| clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
             let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
             // An empty response means that no image is available. An export that holds the only image watches this
             // count, and gives way.
-            unserved_requests.fetch_add(response.is_empty().into(), Ordering::Relaxed);
+            runner.unserved_requests.fetch_add(response.is_empty().into(), Ordering::Relaxed);
             let throttle = || throttle.lock().unwrap_or_else(PoisonError::into_inner);
             let pause = throttle().pause(Instant::now(), peer, commit);
             if let Some(pause) = pause {
@@ -94,62 +93,85 @@ pub(super) fn start(
             }
             response
         }
-    })?;
-    let fetcher = ImageFetcher {
-        cluster: cluster.unowned(),
-        name: name.to_owned(),
-        topic,
-        thread: Arc::clone(thread),
-        files,
-        similar_file,
-    };
-    tokio::spawn(boxed(async move {
-        tokio::select! {
-            () = fetcher.run() => {}
-            () = fetcher.cluster.stopped() => {}
-        }
-    }));
-    Ok(())
+    });
 }
 
-/// The task that fetches an image whenever the replica needs one.
+/// Starts the transfers of one machine, and sends its bookmarks.
+pub(super) struct Peers {
+    cluster: Cluster,
+    runtime: Handle,
+    similar_file: fn(&Path) -> Option<PathBuf>,
+    /// When the file of an interrupted transfer is deleted.
+    discard_at: Option<Instant>,
+}
+
+impl Peers {
+    pub fn new(cluster: &Cluster, runtime: Handle, similar_file: fn(&Path) -> Option<PathBuf>) -> Self {
+        let discard_at = Some(Instant::now() + PARTIAL_IMAGE_KEPT_FOR);
+        Peers { cluster: cluster.unowned(), runtime, similar_file, discard_at }
+    }
+}
+
+impl Exchange for Peers {
+    fn on_upkeep(&mut self, runner: &Arc<DiskRunner>, bookmark: Bookmark) {
+        comparison::send(&self.cluster, runner, bookmark);
+        if runner.is_fetching.load(Ordering::SeqCst) {
+            self.discard_at = Some(Instant::now() + PARTIAL_IMAGE_KEPT_FOR);
+        } else if self.discard_at.take_if(|at| *at <= Instant::now()).is_some() {
+            runner.files.incoming().discard();
+        }
+    }
+
+    fn fetch_image(&mut self, runner: &Arc<DiskRunner>) {
+        self.discard_at = Some(Instant::now() + PARTIAL_IMAGE_KEPT_FOR);
+        let fetcher = ImageFetcher {
+            cluster: self.cluster.clone(),
+            topic: format!("{TOPICS}{}", runner.name),
+            runner: Arc::clone(runner),
+            similar_file: self.similar_file,
+        };
+        self.runtime.spawn(boxed(async move {
+            tokio::select! {
+                () = fetcher.run() => {}
+                () = fetcher.cluster.stopped() => {}
+            }
+        }));
+    }
+}
+
+/// The task that fetches an image.
 struct ImageFetcher {
     cluster: Cluster,
-    name: String,
     topic: String,
-    thread: Arc<DiskThread>,
-    files: MachineFiles,
+    runner: Arc<DiskRunner>,
     similar_file: fn(&Path) -> Option<PathBuf>,
 }
 
 impl ImageFetcher {
+    /// The runner starts another task if it still needs an image after this one.
     async fn run(&self) {
-        loop {
-            // The machine's thread signals when it needs an image. After a long time without that, delete the file of
-            // an interrupted transfer.
-            if timeout(PARTIAL_IMAGE_KEPT_FOR, self.thread.needs_image.notified()).await.is_err() {
-                let mut part = self.files.incoming();
-                let _ = spawn_blocking(move || part.discard()).await;
-                continue;
-            }
-            let result = self.fetch().await;
-            self.set_status(
-                None,
-                result.as_ref().err().map(|error| format!("The state of another node is not stored: {error}")),
-            );
-            if result.is_err() {
+        let turn = self.cluster.shared().disks().fetching.acquire().await;
+        let result = self.fetch().await;
+        drop(turn);
+        match result {
+            Ok(()) if self.runner.backlog.wanted().is_some() => {}
+            Ok(()) => self.set_status(None, None),
+            Err(error) => {
+                self.set_status(None, Some(format!("The state of another node is not stored: {error}")));
                 sleep(PAUSE_AFTER_ERROR).await;
             }
         }
+        self.runner.is_fetching.store(false, Ordering::SeqCst);
+        self.runner.wake();
     }
 
-    /// Returns when this node needs no image any more.
+    /// Returns when this node needs no image any more, or when no peer has one and other machines may wait.
     async fn fetch(&self) -> Result<(), String> {
-        let (files, similar_file) = (self.files.clone(), self.similar_file);
+        let (files, similar_file) = (self.runner.files.clone(), self.similar_file);
         let incoming = spawn_blocking(move || files.incoming().with_similar(similar_file(files.folder())));
         // A panic in the machine's code only loses the similar file.
-        let incoming = incoming.await.unwrap_or_else(|_| self.files.incoming());
-        let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(incoming), PIECE_BYTES);
+        let incoming = incoming.await.unwrap_or_else(|_| self.runner.files.incoming());
+        let mut fetch = Fetch::new(Arc::clone(&self.runner.backlog), Box::new(incoming), PIECE_BYTES);
         let clock = self.cluster.shared().clock();
         // An empty response means "no image". The first step ignores it, and only makes the first request.
         let mut response = PieceResponse::default();
@@ -158,6 +180,7 @@ impl ImageFetcher {
         let began = Instant::now();
         // The bytes that the peers have sent, for the log line.
         let mut sent = 0;
+        let mut pause = Duration::ZERO;
         loop {
             // Store the last response, and get the next request. That writes to disk, so it runs on a blocking thread.
             let step = move || {
@@ -174,18 +197,24 @@ impl ImageFetcher {
                 }
                 // The file is complete, and the replica imports it now.
                 Fetched::Whole => {
-                    let name = &self.name;
+                    let name = &self.runner.name;
                     let took = began.elapsed();
                     log!(INFO, node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
                 }
                 // The peer has not answered, or has no image yet. Pause, unless this node no longer needs one.
-                Fetched::Nothing if request.is_some() => sleep(RETRY_INTERVAL * rotation.backoff_factor).await,
+                Fetched::Nothing if request.is_some() => {
+                    sleep(pause.min(RETRY_INTERVAL) * rotation.backoff_factor).await;
+                    pause = (2 * pause + FIRST_RETRY_AFTER).min(RETRY_INTERVAL);
+                }
                 Fetched::Nothing => {}
             }
             let Some(request) = request else { return Ok(()) };
             let peer = rotation.choose(|| sources(&self.cluster));
             if rotation.has_asked_all {
                 self.set_status(None, Some("No other node has given it so far".to_owned()));
+                if self.cluster.shared().disks().fetching.available_permits() == 0 {
+                    return Ok(());
+                }
             }
             let answer = match peer {
                 Some(peer) => {
@@ -203,9 +232,10 @@ impl ImageFetcher {
 
     /// Shows the progress of the transfer, or the reason why it is stuck, in the node's status.
     fn set_status(&self, receiving: Option<Receiving>, transfer_obstacle: Option<String>) {
-        let mut health = self.thread.health();
-        health.receiving = receiving;
-        health.transfer_obstacle = transfer_obstacle;
+        self.runner.change_health(self.cluster.shared(), |health| {
+            health.receiving = receiving;
+            health.transfer_obstacle = transfer_obstacle;
+        });
     }
 }
 

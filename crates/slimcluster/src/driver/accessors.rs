@@ -7,9 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard, PoisonError, RwLock};
 
 use slimcluster_core::MachineId;
+use slimcluster_core::machine::disk::{Backlog, Listing};
 use slimcluster_core::raft::ReadMark;
 use tokio::sync::watch::{Receiver, Ref};
 
+use super::DiskRunner;
 use super::group::Disks;
 use super::inbox::Inbox;
 use super::known_format::KnownFormat;
@@ -105,8 +107,26 @@ impl Shared {
     pub fn on_read_latest(&self) {
         // A store in each read would make the threads contend for the cache line.
         if !self.may_read_locally() {
+            self.disks.backlogs().on_caught_up();
             self.has_read_latest.store(true, Relaxed);
         }
+    }
+
+    /// Whether the log has registered this machine of this process. A machine on disk has a backlog.
+    pub fn knows_machine(&self, name: &str, backlog: Option<&Backlog>) -> bool {
+        let is_listed = backlog.is_some_and(|it| matches!(it.listing(), Listing::Listed(_) | Listing::Removed));
+        is_listed || self.machines().contains_key(name)
+    }
+
+    /// A removed machine has deleted its files, so its name is free.
+    pub(super) fn on_machine_removed(&self, runner: &Arc<DiskRunner>) {
+        self.disks.forget(runner);
+        let mut attached = self.attached();
+        if attached.get(&*runner.name).is_some_and(|known| Arc::ptr_eq(&known.wakers, &runner.wakers)) {
+            attached.remove(&*runner.name);
+        }
+        drop(attached);
+        self.disks.backlogs().on_ended(&runner.name, &runner.backlog);
     }
 
     pub fn commit_index(&self) -> u64 {

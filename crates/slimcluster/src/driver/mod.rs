@@ -50,7 +50,7 @@
 //!   itself.
 //! * **Snapshot** (in the same file). If every state machine offers a frozen copy of its state, this thread writes the
 //!   snapshot while the apply thread continues.
-//! * **Disk** (`group/disk_thread.rs`), one per on-disk state machine. It applies the commands of that state machine,
+//! * **Disk** (`group/disk_runner.rs`), one per on-disk state machine. It applies the commands of that state machine,
 //!   so that a slow command delays no other state machine.
 //! * **Memory** (`driver/memory_watch.rs`). It measures memory usage, because the kernel and the allocator may respond
 //!   slowly.
@@ -107,7 +107,7 @@ mod timings;
 
 pub(crate) use answers::{Callers, Pending};
 pub(crate) use arrivals::Arrivals;
-pub(crate) use group::{Availability, DiskThread, Traced, Wakers};
+pub(crate) use group::{Availability, DiskRunner, Exchange, Traced, Wakers};
 pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 pub use net::rehearse;

@@ -49,10 +49,15 @@ pub(super) struct Publisher {
     /// The last report of the state machines on disk, and when the next one is due.
     disks: DiskReport,
     disks_due: Instant,
+    /// When the present stage is logged, unless it was.
+    stage_due: Option<Instant>,
+    logged_stage: Option<Stage>,
 }
 
 /// Asking each state machine on disk in each iteration would slow every command down with each further database.
 const DISKS_REFRESH: Duration = Duration::from_millis(100);
+/// The log mentions a missing state machine only after this time.
+const ATTACHED_WITHIN: Duration = Duration::from_secs(5);
 // `last_seen` is only for people, so it may be this old.
 const MEMBERS_REFRESH: Duration = Duration::from_millis(500);
 
@@ -70,6 +75,8 @@ impl Publisher {
             thread_problems: Vec::new(),
             disks: DiskReport::default(),
             disks_due: Instant::ZERO,
+            stage_due: None,
+            logged_stage: None,
         }
     }
 
@@ -157,9 +164,17 @@ impl Publisher {
             return;
         }
         if self.last.as_ref().is_none_or(|last| last.stage != status.stage) {
+            // A starting node usually meets a command of a state machine just before its program attaches that.
+            let may_pass =
+                matches!(status.stage, Stage::WaitingForMachine { .. }) && self.shared.applied().halted.is_none();
+            self.stage_due = Some(if may_pass { now + ATTACHED_WITHIN } else { now });
+        }
+        if self.stage_due.take_if(|due| *due <= now).is_some() && self.logged_stage.as_ref() != Some(&status.stage) {
             self.log_stage(&status.stage);
+            self.logged_stage = Some(status.stage.clone());
         }
         if status.ready {
+            self.shared.disks.backlogs().on_caught_up();
             self.shared.was_ready.store(true, Ordering::Relaxed);
         }
         self.last = Some(status.clone());

@@ -220,6 +220,7 @@ async fn open<H: Hooks>(
             let snapshot_after = settings.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
             let snapshot_after = snapshot_after.min(memory_watch::snapshot_after_max(&shared, store.durability));
             let mut host = Host::new(own, generation, Arc::clone(&store.snapshots), snapshot_after);
+            host.share_backlogs(Arc::clone(shared.disks.backlogs()));
             // On a disk, that interval may grow with the state, up to `snapshot_spacing`.
             if let Some(raft) = settings.consensus.as_ref().filter(|_| store.durability != Durability::Ephemeral) {
                 host.space_snapshots_up_to(raft.snapshot_spacing);

@@ -35,12 +35,12 @@ impl ExtensionError {
         let original = original.into();
         ExtensionError { text: original.to_string(), original, status: 500, outcome: None }
     }
+}
 
-    /// Shows this text instead of that of the original.
-    #[must_use]
-    pub fn with_text(self, text: String) -> Self {
-        ExtensionError { text, ..self }
-    }
+/// Shows this text instead of that of the original error.
+#[must_use]
+pub fn with_text(error: ExtensionError, text: String) -> ExtensionError {
+    ExtensionError { text, ..error }
 }
 
 impl fmt::Display for ExtensionError {

@@ -1,7 +1,7 @@
 //! The errors: a small type for each operation, and [`Error`], which wraps them all.
 
 mod any;
-mod extension;
+pub(crate) mod extension;
 mod names;
 mod operations;
 

@@ -8,7 +8,7 @@
 mod action;
 mod collect;
 mod data;
-mod table;
+pub(crate) mod table;
 mod text;
 
 pub use action::{Action, ActionAnswer};

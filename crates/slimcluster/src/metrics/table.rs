@@ -41,12 +41,16 @@ type Row = (String, Vec<u64>);
 /// The future of the answer to an action.
 type Answering = Pin<Box<dyn Future<Output = Result<ActionAnswer>> + Send>>;
 
+type RowTest = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
 /// A registered table, with the callbacks that supply its rows and handle its actions.
 struct Source {
     table: Table,
     rows: Box<dyn Fn() -> Vec<Row> + Send + Sync>,
     actions: OnceLock<Box<dyn Fn(Action) -> Answering + Send + Sync>>,
     read_only_actions: OnceLock<&'static [&'static str]>,
+    /// Says whether a row exists, for a table that shows only some of them.
+    has_row: OnceLock<RowTest>,
 }
 
 /// All registered tables of a node.
@@ -104,6 +108,7 @@ impl Cluster {
             rows: Box::new(rows),
             actions: OnceLock::new(),
             read_only_actions: OnceLock::new(),
+            has_row: OnceLock::new(),
         });
         self.sources().push(Arc::clone(&source));
         ShownTable { cluster: self.unowned(), source }
@@ -129,7 +134,10 @@ impl Cluster {
     #[cfg(feature = "http")]
     pub(crate) fn act(&self, table: &str, action: Action) -> Option<Answering> {
         let sources = self.sources().clone();
-        let has_row = |source: &Source| (source.rows)().iter().any(|(name, _)| *name == action.row);
+        let has_row = |source: &Source| match source.has_row.get() {
+            Some(has_row) => has_row(&action.row),
+            None => (source.rows)().iter().any(|(name, _)| *name == action.row),
+        };
         let mut fitting = sources.iter().filter(|source| source.table.name == table && has_row(source));
         let handler = fitting.find_map(|source| source.actions.get())?;
         Some(handler(action))
@@ -169,6 +177,12 @@ impl ShownTable {
         self.source.read_only_actions.get_or_init(|| names);
         self
     }
+}
+
+/// Lets the actions of a table also reach the rows that it does not show. `has_row` knows all rows.
+pub fn with_hidden_rows(table: ShownTable, has_row: impl Fn(&str) -> bool + Send + Sync + 'static) -> ShownTable {
+    table.source.has_row.get_or_init(|| Box::new(has_row));
+    table
 }
 
 impl Drop for ShownTable {

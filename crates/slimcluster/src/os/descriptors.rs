@@ -85,7 +85,7 @@ fn reserved() -> u64 {
 }
 
 /// The limit of this process for open descriptors (`ulimit -n`).
-fn limit() -> u64 {
+pub(crate) fn limit() -> u64 {
     #[cfg(unix)]
     return rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
     #[cfg(windows)]

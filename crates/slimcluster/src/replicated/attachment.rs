@@ -25,7 +25,7 @@ use super::position::EventPosition;
 use super::subscriber::{Emitted, EventError};
 use crate::base::boxed::SyncBoxFuture;
 use crate::base::time::until;
-use crate::driver::{Request, Shared, StopPhase, Wakers};
+use crate::driver::{DiskRunner, Request, Shared, StopPhase, Wakers};
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::{Cluster, Hold};
 
@@ -45,6 +45,8 @@ pub(crate) struct Attachment {
     pub hold: Option<Hold>,
     /// The format of the log that the encoding of the machine needs, if it is a later one.
     pub format_wanted: Option<u32>,
+    /// Set for a machine on disk that the catalog may list.
+    pub listable: Option<Arc<DiskRunner>>,
     /// The id of the machine in the log, once it is known.
     id: Arc<OnceLock<MachineId>>,
     journal: Arc<RwLock<Journal>>,
@@ -52,14 +54,26 @@ pub(crate) struct Attachment {
 
 impl Attachment {
     pub fn new(cluster: Cluster, name: &str, wakers: Arc<Wakers>, journal: Arc<RwLock<Journal>>) -> Self {
-        Attachment { cluster, name: name.into(), wakers, hold: None, format_wanted: None, id: Arc::default(), journal }
+        Attachment {
+            cluster,
+            name: name.into(),
+            wakers,
+            hold: None,
+            format_wanted: None,
+            listable: None,
+            id: Arc::default(),
+            journal,
+        }
     }
 
     /// Waits until the machine is attached and has its state. Commands carry its id instead of its name. A log entry
     /// assigns the id once the cluster has formed.
     pub fn machine_id(&self, deadline: Instant) -> SyncBoxFuture<'_, Result<MachineId, io::Refused>> {
         Box::pin(async move {
-            let id = self.announced_id(deadline).await?;
+            let id = match &self.listable {
+                Some(runner) => self.listed_id(runner, deadline).await?,
+                None => self.announced_id(deadline).await?,
+            };
             if let Some(version) = self.format_wanted {
                 // The node raises the log format by itself, but the first command must not overtake that. An error is
                 // ignored: while an older node is in the cluster, the machine uses the usual encoding.
@@ -220,7 +234,7 @@ impl Attachment {
     pub fn check_local(&self) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
         // The machine is listed once the log has registered it, and it has its state.
-        let is_loaded = shared.machines().contains_key(&*self.name);
+        let is_loaded = shared.knows_machine(&self.name, self.listable.as_ref().map(|runner| &*runner.backlog));
         if !is_loaded && shared.applied().halted.is_some() {
             return Err(ReadError::failed(shared));
         }
@@ -286,7 +300,7 @@ impl Attachment {
 }
 
 /// Asks the leader for the index that a linearizable read must wait for.
-async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Result<Index, io::Refused> {
+pub(super) async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Result<Index, io::Refused> {
     if by_lease && let Some(index) = leased_index(shared) {
         // A loop of such reads must let other tasks run.
         tokio::task::coop::consume_budget().await;
@@ -304,7 +318,7 @@ fn leased_index(shared: &Shared) -> Option<Index> {
     if shared.stop().has_reached(StopPhase::NodeEnds) { None } else { mark.leased_index(shared.clock().now()) }
 }
 
-async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Result<(), ReadError> {
+pub(super) async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Result<(), ReadError> {
     if shared.applied().index >= index {
         return Ok(());
     }

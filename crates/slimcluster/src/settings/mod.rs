@@ -38,8 +38,5 @@ pub mod variables;
 
 pub(crate) use environment::{builder_from, builder_from_env};
 pub(crate) use node::{PlugIns, Settings};
-pub use values::{
-    address, bytes, clean, duration, flag, host_name, list, nodes, path, port, share, text, text_in, unless_empty,
-    variable, word,
-};
+pub use values::{address, bytes, clean, duration, flag, list, nodes, path, port, share, text, variable, word};
 pub use variable::Variable;

@@ -31,13 +31,13 @@ impl Condition {
         self.0.takes_jobs()
     }
 
-    /// Which writes to a shared database this node takes.
-    pub fn sql_writes(self) -> SqlWrites {
-        self.0.sql_writes()
-    }
-
     /// Adds the findings of the services and the extensions, which they report as problems.
     pub(crate) fn add_reported(&mut self, problems: &[Problem]) {
         problems.iter().filter_map(|problem| problem.kind.cause()).for_each(|cause| self.0.add_if(true, cause));
     }
+}
+
+/// Which writes to a shared database a node in this condition takes.
+pub fn sql_writes(condition: Condition) -> SqlWrites {
+    condition.0.sql_writes()
 }

@@ -2,7 +2,7 @@
 
 // `status` has these three. `problem` declares the kinds of health problems, and `condition` says what follows from
 // them. `versions` tracks the state machines of all nodes, and `events` announces changes.
-mod condition;
+pub(crate) mod condition;
 pub(crate) mod events;
 mod problem;
 #[allow(clippy::module_inception)]

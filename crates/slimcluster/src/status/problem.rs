@@ -169,7 +169,8 @@ kinds! {
         "Wait for its end. If it is an ordinary statement, correct it or split it into smaller ones";
     /// A database has the format of release 0.1.2, and takes no writes until the nodes have converted it.
     NotConverted = "not_converted", stops_writes: true, grace: Some(0), cause: None =>
-        "The conversion ends by itself once all nodes run. `slimcluster remove` takes out one that will not return";
+        "Remove the obstacle that the text names, and the conversion goes on by itself. It needs all nodes: \
+         `slimcluster remove` takes out one that will not return";
     /// Committed jobs stay in the outbox of a database.
     OutboxBlocked = "outbox_blocked", stops_writes: false, grace: Some(5), cause: None =>
         "Make room in the queue, or correct the row; the jobs then follow by themselves";

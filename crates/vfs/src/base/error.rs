@@ -3,16 +3,18 @@
 
 use std::path::PathBuf;
 
-#[cfg(feature = "http")]
 use axum::http::StatusCode;
+#[cfg(feature = "http")]
+use slimcluster::BoxError;
 use slimcluster::{ExtensionError, ReplicateError};
 
 use crate::{Cause, Failure};
 
-/// Why `attach`, or the method `migrate`, `import` or `export` of a `DatabaseFile`, has failed. It is safe to retry
-/// each of these calls.
+/// Why `attach`, or a method of `DatabaseFile`, `Databases` or `Tenants`, has failed. It is safe to retry each of these
+/// calls, except a `replace` or a `remove` whose outcome is [unknown](Cause::Unknown).
 ///
-/// The HTTP status is 409 for `NotEmpty`, that of the [`Cause`] for `Failed`, and 500 for the other variants.
+/// The HTTP status is 404 for `NotFound`, 409 for `NotEmpty` and `Exists`, that of the [`Cause`] for `Failed`, and 500
+/// for the other variants.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -42,6 +44,30 @@ pub enum Error {
          to keep the present rows, or attach under a new name. Under `cargo run`, deleting .slimcluster empties it"
     )]
     NotEmpty,
+    /// The cluster has no database with this name. Nothing changed.
+    #[error("no database is named {name:?}")]
+    #[non_exhaustive]
+    NotFound {
+        /// The name.
+        name: String,
+    },
+    /// The cluster has a database with this name already. Nothing changed.
+    #[error("the database {name:?} exists already")]
+    #[non_exhaustive]
+    Exists {
+        /// The name.
+        name: String,
+    },
+    /// The program's function has failed to connect to a tenant's database, or to migrate it. The next call runs it
+    /// again.
+    #[error("the database {name:?} cannot be opened: {source}")]
+    #[non_exhaustive]
+    Tenant {
+        /// The name of the database.
+        name: String,
+        /// The error of the function.
+        source: BoxError,
+    },
     /// The transaction of the call has failed. It is safe to repeat the call.
     #[error(transparent)]
     Failed(#[from] Failure),
@@ -52,8 +78,9 @@ impl From<Error> for slimcluster::Error {
     fn from(error: Error) -> Self {
         let status = match error {
             Error::Attach(error) => return error.into(),
-            Error::Setting(_) | Error::System(_) | Error::File { .. } => 500,
-            Error::NotEmpty => 409,
+            Error::Setting(_) | Error::System(_) | Error::File { .. } | Error::Tenant { .. } => 500,
+            Error::NotFound { .. } => 404,
+            Error::NotEmpty | Error::Exists { .. } => 409,
             Error::Failed(ref failure) if failure.cause() == Cause::Unknown => {
                 return ExtensionError::unknown(status_of(Cause::Unknown), error).into();
             }
@@ -92,6 +119,7 @@ impl std::fmt::Debug for Error {
 /// | 503 | has not committed, and may work later or on another node |
 /// | 504 | may have committed |
 /// | 413 | is too large |
+/// | 404, 409 | has not begun: [`Error::NotFound`], [`Error::Exists`] |
 /// | 500 | has any other error, such as a duplicate key |
 ///
 /// A [`slimcluster::Error`] gives 504 if its [outcome is unknown](slimcluster::Error::is_unknown). Convert the error of
@@ -101,6 +129,11 @@ impl std::fmt::Debug for Error {
 /// diesel hides SQLite's codes, so pass the result of [`Failure::take_from_thread`] instead.
 #[cfg(feature = "http")]
 pub fn http_status(error: &(dyn std::error::Error + 'static)) -> StatusCode {
+    match error.downcast_ref().or_else(|| error.downcast_ref::<slimcluster::Error>()?.downcast_ref()) {
+        Some(Error::NotFound { .. }) => return StatusCode::NOT_FOUND,
+        Some(Error::Exists { .. }) => return StatusCode::CONFLICT,
+        _ => {}
+    }
     let cause = std::iter::successors(Some(error), |error| error.source()).find_map(cause_of);
     cause.and_then(|cause| status_of(cause).try_into().ok()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }

@@ -138,6 +138,7 @@ impl Failure {
             PageError::TooSlow(_) => Cause::TooSlow,
             PageError::Displaced | PageError::Expired(_) => Cause::Interrupted,
             PageError::TooLarge(_) => Cause::TooLarge,
+            PageError::Removed => Cause::Refused,
             PageError::Disk(DiskError::Full(_)) | PageError::NoRoom { .. } => Cause::DiskFull,
             PageError::Unavailable(_) | PageError::Disk(_) => Cause::Unavailable,
             PageError::Unknown(_) => Cause::Unknown,

@@ -76,7 +76,7 @@ impl Options {
 
     /// Only `transaction_bytes_max` can be set. The other limits keep their defaults.
     pub(crate) fn limits(&self) -> Result<Limits, Error> {
-        let by_variable = settings::unless_empty(TRANSACTION_BYTES.name).and_then(settings::variable);
+        let by_variable = slimcluster::internal::unless_empty(TRANSACTION_BYTES.name).and_then(settings::variable);
         let (name, bytes) = match (self.transaction_bytes_max, by_variable) {
             (Some(bytes), _) => ("transaction_bytes_max", bytes),
             (None, Some(text)) => {

@@ -89,14 +89,29 @@ impl Handle {
 
     /// Replaces the database of `target` by this one, in one transaction.
     pub fn copy_to(&self, target: &Handle) -> Result<(), SqliteError> {
+        self.copy_after(target, || Ok(()))
+    }
+
+    /// Like `copy_to`. `prepare` runs when `target` has its write lock, and may still change this database.
+    pub fn copy_after(
+        &self,
+        target: &Handle,
+        prepare: impl FnOnce() -> Result<(), SqliteError>,
+    ) -> Result<(), SqliteError> {
+        let mut prepared = Ok(());
         // SAFETY: both connections are open, and the backup ends here.
-        target.check(unsafe {
+        let code = unsafe {
             let backup = sqlite3_backup_init(target.0, c"main".as_ptr(), self.0, c"main".as_ptr());
-            // -1 copies all pages in one step.
-            let code = if backup.is_null() { SQLITE_ERROR } else { sqlite3_backup_step(backup, -1) };
+            // A step of 0 pages only takes the lock, and one of -1 copies all pages.
+            let mut code = if backup.is_null() { SQLITE_ERROR } else { sqlite3_backup_step(backup, 0) };
+            if code == SQLITE_OK {
+                prepared = prepare();
+                code = if prepared.is_ok() { sqlite3_backup_step(backup, -1) } else { SQLITE_OK };
+            }
             sqlite3_backup_finish(backup);
             if code == SQLITE_DONE { SQLITE_OK } else { code }
-        })
+        };
+        prepared.and_then(|()| target.check(code))
     }
 
     pub(super) fn check(&self, code: c_int) -> Result<(), SqliteError> {

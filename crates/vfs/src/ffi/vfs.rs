@@ -142,8 +142,9 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
         return Err(Failure::new(Cause::Refused, reason));
     }
     let purpose = match flags & SQLITE_OPEN_READONLY {
-        // Only `transfer/copy.rs` sets this parameter, to copy a file into the empty database.
+        // Only `transfer` sets these parameters, to copy a file into the database.
         0 if is_set(c"import") => Purpose::Import,
+        0 if is_set(c"replace") => Purpose::Replace,
         0 => Purpose::ReadWrite,
         _ => Purpose::ReadOnly,
     };

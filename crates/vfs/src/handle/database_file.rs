@@ -46,7 +46,7 @@ impl Options {
         if hold_max < HOLD_MIN {
             return Err(Error::Setting(format!("hold_max is {hold_max:?}: give it at least {HOLD_MIN:?}")));
         }
-        Ok(DatabaseFile::new(cluster, stored::attach_or_find(cluster, name, self).await?))
+        Ok(DatabaseFile::new(cluster, stored::attach_or_find(cluster, name, self)?))
     }
 }
 
@@ -198,6 +198,25 @@ impl DatabaseFile {
                 Ok(is_imported)
             };
             self.replica.background.run_blocking(import).await?
+        })
+    }
+
+    /// Replaces the content of the database by that of a SQLite file, in one transaction. The file stays as it is.
+    ///
+    /// The database keeps its present outbox, and that of the file is ignored. So no job is lost, and none runs again.
+    /// Open transactions fail, [feeds](DatabaseFile::feed) end, and [`Tenants`](crate::Tenants) migrates the database
+    /// again before its next use. Other databases go on meanwhile, and the writers of this one wait.
+    ///
+    /// # Errors
+    /// The file is no sound database, a node still runs release 0.1.8, or the transaction has failed.
+    pub async fn replace(&self, file: impl AsRef<Path>) -> Result<(), Error> {
+        self.replace_boxed(file.as_ref().to_owned()).await
+    }
+
+    fn replace_boxed(&self, file: PathBuf) -> SyncBoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let replica = Arc::clone(&self.replica);
+            self.replica.background.run_blocking(move || transfer::replace(&replica, &file)).await?
         })
     }
 

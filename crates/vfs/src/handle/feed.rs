@@ -29,6 +29,8 @@ struct FeedWaiter {
     reads: Reads,
     commits: Commits,
     feeds: Feeds,
+    /// The epoch of the database at the first query. It rises when a file replaces the database.
+    epoch: Option<u64>,
 }
 
 impl DatabaseFile {
@@ -38,9 +40,9 @@ impl DatabaseFile {
     /// `SELECT id, item FROM orders WHERE id > ? ORDER BY id LIMIT 100`. The ids must rise with each insert, so use
     /// `AUTOINCREMENT` if you delete rows.
     ///
-    /// The stream ends after an error of `query`, when the node stops, and within about 10 s after the node has lost
-    /// its cluster, unless this handle is [local](DatabaseFile::local). A client then continues with its last id, on
-    /// any node.
+    /// The stream ends after an error of `query`, when the node stops, and when the database is replaced or removed. It
+    /// also ends within about 10 s after the node has lost its cluster, unless this handle is
+    /// [local](DatabaseFile::local). A client then continues with its last id, on any node.
     ///
     /// Feeds that a commit has woken in vain space out their queries, so that they do not slow the writes down. With
     /// hundreds of feeds, a row can then be up to a second late.
@@ -55,12 +57,22 @@ impl DatabaseFile {
         F: Future<Output = Result<Vec<(i64, T)>, E>> + Send + 'static,
     {
         let replica = Arc::clone(&self.replica);
-        let waiter = FeedWaiter { feeds: replica.feeds.clone(), replica, reads: self.reads, commits: self.commits() };
+        let waiter = FeedWaiter {
+            feeds: replica.feeds.clone(),
+            replica,
+            reads: self.reads,
+            commits: self.commits(),
+            epoch: None,
+        };
         // Each step yields the next non-empty batch of rows, and continues after its highest id.
         let batches = stream::try_unfold((waiter, query, after), |(mut waiter, mut query, after)| async move {
             let mut was_woken = false;
             loop {
                 let mut rows = query(after).await?;
+                // The ids of a replaced database may be lower, so the client must begin again.
+                if *waiter.epoch.get_or_insert(waiter.replica.epoch()) != waiter.replica.epoch() {
+                    return Ok(None);
+                }
                 // A query that ignores its parameter must not repeat its rows endlessly.
                 rows.retain(|(id, _)| *id > after);
                 if let Some(last) = rows.iter().map(|(id, _)| *id).max() {

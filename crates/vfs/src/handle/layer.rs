@@ -30,7 +30,7 @@ const TAG_VALUE: &str = "layer";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const GRPC: &str = "application/grpc";
 
-type Answer<E> = Pin<Box<dyn Future<Output = Result<Response, E>> + Send>>;
+pub(super) type Answer<E> = Pin<Box<dyn Future<Output = Result<Response, E>> + Send>>;
 
 /// The layer of [`DatabaseFile::confirm_layer`].
 #[derive(Clone)]
@@ -102,11 +102,51 @@ impl Confirm {
     pub fn without_forwarding(self) -> Self {
         Confirm { forwarding: None, ..self }
     }
+
+    /// Runs the handler of one request on this node.
+    pub(super) async fn run<E: Send>(
+        &self,
+        purpose: Purpose,
+        handler: impl Future<Output = Result<Response, E>> + Send,
+    ) -> Result<Result<Response, E>, Failure> {
+        let Confirm { replica, reads, checks_failures, .. } = self;
+        // `work` also tells whether the cluster has failed a statement meanwhile. Both ways to run it wait for the
+        // commits that it has read. On the leader, a writing request may save the linearizable read.
+        let work = replica.watch_outages(handler);
+        let answer = if *reads == Reads::PerRequest && purpose.may_write {
+            replica.run_writing_request(work).await
+        } else {
+            replica.run_request(*reads, work).await
+        };
+        // A statement has failed in an outage, so an answer that reports no server error may be false.
+        let unless_hidden = |(answer, outage): (Result<Response, E>, Option<Failure>)| {
+            let may_hide = *checks_failures && answer.as_ref().is_ok_and(|answer| !admits_failure(answer));
+            match outage {
+                Some(failure) if may_hide => Err(failure),
+                _ => Ok(answer),
+            }
+        };
+        answer.and_then(unless_hidden).inspect_err(|failure| replica.record_failure(failure))
+    }
+}
+
+/// The facts about a request that the layer needs after the handler has taken it.
+#[derive(Clone, Copy)]
+pub(super) struct Purpose {
+    may_write: bool,
+    is_grpc: bool,
+}
+
+impl Purpose {
+    pub fn of(request: &Request) -> Self {
+        let is_grpc = request.headers().get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(GRPC.as_bytes()));
+        Purpose { may_write: !request.method().is_safe(), is_grpc }
+    }
 }
 
 /// Announces that this node accepts forwarded writes, and builds the layer that forwards its own.
-fn forwarding(replica: &Replica) -> DelegateToLeader {
-    let cluster = replica.cluster().clone();
+pub(super) fn forwarding(node: &Cluster) -> DelegateToLeader {
+    let cluster = node.clone();
     if let Err(error) = cluster.tag(TAG_NAME, TAG_VALUE) {
         log!(
             target: LOG_TARGET,
@@ -115,11 +155,10 @@ fn forwarding(replica: &Replica) -> DelegateToLeader {
             "other nodes will not forward their writes to this one: {error}"
         );
     }
-    // From now on, this node keeps the write token while it leads, even when it is idle.
-    replica.are_writes_forwarded.send_replace(true);
+
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);
     // With `optional`, a request that the leader certainly has not taken runs on this node.
-    replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional().transparent()
+    node.delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional().transparent()
 }
 
 fn leader_takes_writes(cluster: &Cluster) -> bool {
@@ -133,7 +172,12 @@ impl<S> Layer<S> for Confirm {
     type Service = ConfirmService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        let forwarding = self.forwarding.as_ref().map(|it| it.get_or_init(|| forwarding(&self.replica)).clone());
+        let start = || {
+            // From now on, this node keeps the write token while it leads, even when it is idle.
+            self.replica.are_writes_forwarded.send_replace(true);
+            forwarding(self.replica.cluster())
+        };
+        let forwarding = self.forwarding.as_ref().map(|it| it.get_or_init(start).clone());
         ConfirmService { layer: self.clone(), forwarding, inner }
     }
 }
@@ -159,31 +203,10 @@ where
             // takes the other arm.
             Some(forwarding) => forwarding.layer(ready).call(request),
             None => Box::pin(async move {
-                let ConfirmService { layer: Confirm { replica, reads, checks_failures, .. }, mut inner, .. } = ready;
-                let writes = reads == Reads::PerRequest && !request.method().is_safe();
-                let is_grpc =
-                    request.headers().get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(GRPC.as_bytes()));
+                let ConfirmService { layer, mut inner, .. } = ready;
+                let purpose = Purpose::of(&request);
                 let handler = async move { inner.call(request).await.map(IntoResponse::into_response) };
-                // `work` also tells whether the cluster has failed a statement meanwhile. Both ways to run it wait for
-                // the commits that it has read. On the leader, a writing request may save the linearizable read.
-                let work = replica.watch_outages(handler);
-                let answer = if writes {
-                    replica.run_writing_request(work).await
-                } else {
-                    replica.run_request(reads, work).await
-                };
-                // A statement has failed in an outage, so an answer that reports no server error may be false.
-                let unless_hidden = |(answer, outage): (Result<Response, S::Error>, Option<Failure>)| {
-                    let may_hide = checks_failures && answer.as_ref().is_ok_and(|answer| !admits_failure(answer));
-                    match outage {
-                        Some(failure) if may_hide => Err(failure),
-                        _ => Ok(answer),
-                    }
-                };
-                answer
-                    .and_then(unless_hidden)
-                    .inspect_err(|failure| replica.record_failure(failure))
-                    .unwrap_or_else(|failure| Ok(refusal(&failure, is_grpc)))
+                layer.run(purpose, handler).await.unwrap_or_else(|failure| Ok(refusal(&failure, purpose)))
             }),
         }
     }
@@ -200,7 +223,7 @@ fn admits_failure(answer: &Response) -> bool {
 ///
 /// A client of gRPC would turn a 504 into `UNAVAILABLE`, and repeat a call that may have committed. So it gets the gRPC
 /// code 2 (`UNKNOWN`) in that case, and otherwise 14 (`UNAVAILABLE`).
-fn refusal(failure: &Failure, is_grpc: bool) -> Response {
+pub(super) fn refusal(failure: &Failure, purpose: Purpose) -> Response {
     let (status, grpc_code, outcome, text) = match failure.cause() {
         Cause::Unknown => {
             (StatusCode::GATEWAY_TIMEOUT, "2", "unknown", "the outcome is unknown: the request may have taken effect")
@@ -210,7 +233,7 @@ fn refusal(failure: &Failure, is_grpc: bool) -> Response {
         }
     };
     let outcome = ("slimcluster-outcome", outcome);
-    if is_grpc {
+    if purpose.is_grpc {
         return [outcome, ("content-type", GRPC), ("grpc-status", grpc_code), ("grpc-message", text)].into_response();
     }
     (status, [outcome], format!("{text}\n")).into_response()

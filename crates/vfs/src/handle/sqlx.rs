@@ -35,7 +35,7 @@ macro_rules! sqlx_pool_options {
         const CHECK: &str = "PRAGMA slimcluster_same_schema";
         // A row would wake the caller once more.
         const SET_REQUEST: &str = "SELECT 0 WHERE slimcluster_request(?)";
-        let on_connect = ::std::sync::Arc::new($crate::PoolHooks::default());
+        let on_connect = ::std::sync::Arc::new($crate::direct::PoolHooks::default());
         let on_acquire = ::std::sync::Arc::clone(&on_connect);
         let on_release = ::std::sync::Arc::clone(&on_connect);
         sqlx::sqlite::SqlitePoolOptions::new()
@@ -80,7 +80,6 @@ macro_rules! sqlx_pool_options {
 }
 
 /// Remembers which callbacks of one pool have run, because the program may replace each of them.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct PoolHooks {
     has_connected: AtomicBool,
@@ -89,10 +88,12 @@ pub struct PoolHooks {
 }
 
 impl PoolHooks {
+    /// Our `after_connect` has run.
     pub fn on_connect(&self) {
         self.has_connected.store(true, Ordering::Relaxed);
     }
 
+    /// Our `before_acquire` has run.
     pub fn on_acquire(&self) {
         self.has_acquired.store(true, Ordering::Relaxed);
     }

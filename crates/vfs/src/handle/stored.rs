@@ -1,35 +1,30 @@
 //! [`attach_stored`]: attaches each database that the cluster has, even before the program asks for its name.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
+use slimcluster::internal::{Catalog, Slot, machines_with};
 use slimcluster::{Cluster, ReplicateError, log};
 use slimcluster_pages::VARIANT;
-use tokio::sync::Mutex;
 
-use crate::base::boxed::SyncBoxFuture;
-use crate::replica::{Background, Machine, Replica, registry};
+use crate::base::address::Reads;
+use crate::base::lock;
+use crate::replica::{ENGINE, Machine, Node, Replica};
 use crate::{Error, Options};
 
 /// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
 const LOG_TARGET: &str = "slimcluster_vfs::stored";
+
 /// The log lists the kinds of commands (*variants*) of each state machine, and all databases have `VARIANT`. A
 /// `Database` of `slimcluster-sqlite` also has this one, and only that crate can attach it.
 const VARIANT_OF_DATABASE: &str = "sql";
-/// The warning comes well before the databases use up the usual limit of 1,024 file descriptors.
-const DATABASES_ADVISED_MAX: usize = 128;
-/// From `bench-vfs tenants`.
-const MEASURED: &str = "1,000 have run, and took 200 MiB, 2,000 threads and 5,000 file descriptors on each node";
-
-/// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and the task of that
-/// function may want the same name at the same time.
-static AUTO_ATTACHING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 
 /// Attaches all databases that the cluster has, and each one that another node attaches later. Call it on every node,
-/// soon after the start, if the program attaches databases late, such as one for each tenant.
+/// soon after the start, if the program attaches databases late. [`Databases`](crate::Databases) and
+/// [`Tenants`](crate::Tenants) call it themselves.
 ///
 /// A node applies the log in order, so it stops at the first commit of a database that it lacks. And a new database
-/// takes no write until all nodes have it. With this call, they only have to run. It returns immediately, and works
+/// takes no write until all nodes have it. With this call, a majority is enough. It returns immediately, and works
 /// until the node stops.
 ///
 /// [`attach`](crate::attach) still gives you each handle, and may now be repeated. Its last [`Options`] count.
@@ -37,96 +32,84 @@ static AUTO_ATTACHING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 /// # Errors
 /// The node has no consensus, or the system refuses a thread.
 pub async fn attach_stored(cluster: &Cluster) -> Result<(), Error> {
-    attach_stored_boxed(cluster).await
+    follow_cluster(cluster).map(drop)
 }
 
-fn attach_stored_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<(), Error>> {
-    Box::pin(async move {
-        if !cluster.has_consensus() {
-            return Err(ReplicateError::NoConsensus.into());
-        }
-        let background = Background::start().await?;
-        let cluster = cluster.unowned();
-        let listed = cluster.clone();
-        background.run(async move { AUTO_ATTACHING.lock().await.push(listed) }).await?;
-        // The task owns `background`, so the thread lives until the node stops.
-        background.runtime.clone().spawn(async move {
-            attach_new_databases(cluster).await;
-            AUTO_ATTACHING.lock().await.retain(|node| !node.is_stopped());
-            drop(background);
-        });
-        Ok(())
-    })
-}
-
-/// Attaches a database for the program, unless [`attach_stored`] is active and the node has it already.
-pub(super) fn attach_or_find<'a>(
-    cluster: &'a Cluster,
-    name: &'a str,
-    options: Options,
-) -> SyncBoxFuture<'a, Result<Arc<Replica>, Error>> {
-    Box::pin(async move {
-        let cluster = cluster.unowned();
-        let name = name.to_owned();
-        // This future holds the lock, so it runs on another thread. A driver may block the caller's thread.
-        let attached = async move {
-            let auto_attaching = AUTO_ATTACHING.lock().await;
-            let may_repeat =
-                auto_attaching.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
-            // Without its own state machine, the replica belongs to a `Database`, which must not be handed out.
-            let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
-            let Some(replica) = registry::of_node(&cluster).into_iter().find(is_meant) else {
-                return start(&cluster, &name, options).await;
-            };
-            replica.set_options(options)?;
-            Ok(replica)
-        };
-        Background::start().await?.run(attached).await?
-    })
-}
-
-/// Attaches the cluster's databases after each change of the status, until the node stops.
-async fn attach_new_databases(cluster: Cluster) {
-    let mut status = cluster.watch_status();
-    let mut failed = BTreeSet::new();
-    loop {
-        let attach_lock = AUTO_ATTACHING.lock().await;
-        // A `Database` appears in both lists, and must be skipped. In this order of reading, a new one cannot be in the
-        // first list alone.
-        let names = slimcluster::internal::machines_with(&cluster, VARIANT);
-        let mut known = BTreeSet::from_iter(slimcluster::internal::machines_with(&cluster, VARIANT_OF_DATABASE));
-        known.extend(registry::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
-        for name in names.into_iter().filter(|name| !known.contains(name)) {
-            // Each change of the status brings another attempt, but only the first failure of a name is logged.
-            if let Err(error) = start(&cluster, &name, Options::default()).await
-                && failed.insert(name.clone())
-            {
-                log!(
-                    target: LOG_TARGET,
-                    WARN,
-                    node = cluster.node_name(),
-                    "attach_stored cannot attach {name:?}, and tries again: {error}"
-                );
-            }
-        }
-        drop(attach_lock);
-        if status.changed().await.is_none() {
-            return;
-        }
+/// Does [`attach_stored`], unless it was done before.
+pub(super) fn follow_cluster(cluster: &Cluster) -> Result<(Arc<Node>, Catalog), Error> {
+    static FIRST_CALL: Mutex<()> = Mutex::new(());
+    let node = Node::of(cluster)?;
+    let _first = lock(&FIRST_CALL);
+    if let Some(catalog) = node.catalog.get().cloned() {
+        return Ok((node, catalog));
     }
+    let catalog = Catalog::attach::<Machine>(cluster, ENGINE)?;
+    node.catalog.get_or_init(|| catalog.clone());
+    node.background.runtime.spawn(attach_new_databases(Arc::clone(&node), catalog.clone()));
+    Ok((node, catalog))
 }
 
-async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
-    let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
-    // The warning comes once, with the first database beyond the limit.
-    if registry::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
-        let remedy = "raise `ulimit -n` to match. Beyond 1,000, let tenants share a database, or use several clusters";
-        log!(
-            target: LOG_TARGET,
-            WARN,
-            node = cluster.node_name(),
-            "this node has more than {DATABASES_ADVISED_MAX} databases. {MEASURED}: {remedy}"
-        );
+/// Attaches a database for the program. With [`attach_stored`], the node may have it already.
+pub(super) fn attach_or_find(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
+    options.limits()?;
+    let node = Node::of(cluster)?;
+    let (replica, is_new) = node.attach(Slot::claim(cluster, name)?, options.clone())?;
+    match (is_new, node.catalog.get()) {
+        (true, None) => {}
+        (true, Some(_)) => {
+            // The first read creates the database, so that the other nodes have it before its first statement.
+            let replica = Arc::clone(&replica);
+            node.background.runtime.spawn(async move { replica.catch_up(Reads::Linearizable).await });
+        }
+        (false, Some(_)) => replica.set_options(options)?,
+        (false, None) => {
+            let reason = "the name is in use: attach each machine once, and clone its handle".to_owned();
+            return Err(ReplicateError::OnDisk { name: name.to_owned(), reason }.into());
+        }
     }
     Ok(replica)
+}
+
+/// The names of the databases that are no part of the catalog, apart from each `Database`.
+pub(super) fn ordinary_names(cluster: &Cluster) -> Vec<String> {
+    // A `Database` appears in both lists. In this order of reading, a new one cannot be in the first list alone.
+    let mut names = machines_with(cluster, VARIANT);
+    let wrapped = BTreeSet::from_iter(machines_with(cluster, VARIANT_OF_DATABASE));
+    names.retain(|name| !wrapped.contains(name));
+    names
+}
+
+/// Attaches the cluster's databases after each change of the catalog or the status, until the node stops.
+async fn attach_new_databases(node: Arc<Node>, catalog: Catalog) {
+    let mut status = node.cluster.watch_status();
+    let mut slots = Vec::new();
+    let mut failed = BTreeSet::new();
+    loop {
+        let changed = catalog.changed();
+        catalog.search_orphans();
+        slots.extend(catalog.take_arrivals());
+        if !catalog.is_in_force() {
+            slots.extend(ordinary_names(&node.cluster).iter().filter_map(|name| catalog.add_stored(name)));
+        }
+        for slot in std::mem::take(&mut slots).into_iter().filter(|slot| !slot.is_attached()) {
+            match node.attach(slot.clone(), Options::default()) {
+                Err(Error::Attach(ReplicateError::ShuttingDown)) => return,
+                Err(error) if !slot.is_attached() => {
+                    // Each change brings another attempt, but only the first failure of a name is logged.
+                    let name = Arc::clone(slots.push_mut(slot).name());
+                    if failed.insert(Arc::clone(&name)) {
+                        let node = node.cluster.node_name();
+                        log!(target: LOG_TARGET, WARN, node, "attach_stored cannot attach {name:?}, and tries again: {error}");
+                    }
+                }
+                _ => {}
+            }
+            // This thread also sends the commits of all databases.
+            tokio::task::yield_now().await;
+        }
+        tokio::select! {
+            () = changed => {}
+            status = status.changed() => if status.is_none() { return },
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The private tokio runtime of one database, on a thread of its own, and the ways to block on a future.
+//! The private tokio runtime of a node's databases, on a thread of its own, and the ways to block on a future.
 //!
 //! SQLite calls the VFS synchronously, often on a thread of the program's runtime. The work that such a call waits for
 //! must therefore run elsewhere, or the program would deadlock.
@@ -23,9 +23,9 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    pub async fn start() -> Result<Self, Error> {
+    pub fn start() -> Result<Arc<Self>, Error> {
         let (_alive, dropped) = oneshot::channel();
-        let (started, has_started) = oneshot::channel();
+        let (started, has_started) = std::sync::mpsc::channel();
         // The thread builds the runtime, because no async code may drop one.
         let run = move || match Builder::new_current_thread().enable_time().thread_name("vfs-disk").build() {
             Ok(runtime) => {
@@ -35,7 +35,7 @@ impl Background {
             Err(error) => drop(started.send(Err(error))),
         };
         thread::Builder::new().name("vfs".to_owned()).spawn(run).map_err(system)?;
-        Ok(Background { runtime: has_started.await.map_err(system)?.map_err(system)?, _alive })
+        Ok(Arc::new(Background { runtime: has_started.recv().map_err(system)?.map_err(system)?, _alive }))
     }
 
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {

@@ -46,6 +46,11 @@ impl Folder {
         &self.path
     }
 
+    /// Deletes the directory of a removed database. The program's own files stay.
+    pub fn remove(&self, id: &str) {
+        let _ = std::fs::remove_dir(self.path.join(address::file_name(id)));
+    }
+
     fn try_choose(cluster: &Cluster) -> io::Result<Self> {
         let (path, _temporary) = match cluster.wal_directory() {
             Some(data) => (data.join(NAME), None),

@@ -26,6 +26,8 @@ type Submit = Box<dyn FnOnce(Command) -> Outcome<'static, PageError> + Send>;
 pub(super) trait AnyOnDisk: Send + Sync {
     fn name(&self) -> &str;
     fn cluster(&self) -> &Cluster;
+    /// Waits until the state machine takes no more steps.
+    fn ended(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
     /// The nodes that cannot apply the commands of this database.
     fn nodes_without_database(&self) -> Vec<String>;
     /// Waits until the local state is new enough for this kind of reads.
@@ -49,6 +51,10 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
 
     fn cluster(&self) -> &Cluster {
         self.cluster()
+    }
+
+    fn ended(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(slimcluster::internal::ended(self))
     }
 
     fn nodes_without_database(&self) -> Vec<String> {

@@ -7,15 +7,20 @@ use std::time::Duration;
 
 use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_URI};
 use slimcluster::WallTime;
+use slimcluster::internal::with_hidden_rows;
+use slimcluster::metrics::ShownTable;
 use slimcluster::metrics::Table;
 use slimcluster_pages::{Connection, Instant, Intent};
 use tokio::time::sleep;
 
+use super::Node;
 use super::{Replica, RewriteKind};
+use crate::Error;
 use crate::Failure;
 use crate::base::lock;
 use crate::ffi::{DIRECT_VFS, Handle};
 use crate::session::DirectFile;
+use crate::shell::{self, Shells};
 
 /// The interval between reads of the last migration's number. Each read parses the schema.
 const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
@@ -62,7 +67,22 @@ impl TransactionStart {
     }
 }
 
-pub(super) fn table() -> Table {
+/// Registers the metrics of a node's databases, and the actions behind `slimcluster sql`.
+pub(super) fn show(node: &Arc<Node>) -> ShownTable {
+    let [of_rows, of_names, of_actions] = [node; 3].map(Arc::clone);
+    let rows = move || of_rows.shown().iter().map(|replica| (replica.name().to_owned(), row(replica))).collect();
+    let shown = with_hidden_rows(node.cluster.show_table(table(), rows), move |name| of_names.find(name).is_some());
+    shown.with_read_only_actions(&["read"]).with_actions(move |action| {
+        let replica = of_actions.find(&action.row).ok_or_else(|| Error::NotFound { name: action.row.clone() });
+        async move { shell::answer(shells_of(&replica?), action).await }
+    })
+}
+
+fn shells_of(replica: &Arc<Replica>) -> Arc<Shells> {
+    Arc::clone(lock(&replica.shells).get_or_insert_with(|| Shells::new(Arc::clone(replica))))
+}
+
+fn table() -> Table {
     Table::new("database", "Databases")
         .gauge("bytes", "The size of the database.")
         .gauge("writing", "Whether this node is the one that may write now.")
@@ -78,7 +98,7 @@ pub(super) fn table() -> Table {
 }
 
 /// The values, in the order of the columns of `table`.
-pub(super) fn row(replica: &Replica) -> Vec<u64> {
+fn row(replica: &Replica) -> Vec<u64> {
     let figures = replica.pages.figures();
     vec![
         figures.bytes,

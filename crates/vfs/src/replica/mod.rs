@@ -9,16 +9,18 @@
 //! The *store* of that crate has the files of the database. A node *catches up* by applying the log as far as a read
 //! requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
 //!
-//! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `standing`, `sender`, `background` (their thread),
+//! Reading order: `node`, `replica`, `machine`, `log`, `signals`, `tasks`, `standing`, `sender`, `background` (their thread),
 //! `requests` (the program's requests, whose statements save round trips), `outages` (the failures that
-//! a request must not hide), `registry`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
+//! a request must not hide), `registry`, `changes`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;
+mod changes;
 mod feeds;
 mod folder;
 mod log;
 mod machine;
 mod metrics;
+mod node;
 mod outages;
 pub(crate) mod registry;
 #[allow(clippy::module_inception)]
@@ -32,10 +34,13 @@ mod signals;
 mod standing;
 mod tasks;
 
-pub(crate) use background::{Background, block_on};
+pub(crate) use background::block_on;
+pub(crate) use changes::ChangeQueue;
 pub(crate) use feeds::Feeds;
-pub(crate) use machine::Machine;
+pub(crate) use machine::{ENGINE, Machine};
 pub(crate) use metrics::TransactionStart;
+pub(crate) use node::Node;
 pub(crate) use replica::Replica;
 pub(crate) use requests::{Request, SharedRound};
 pub(crate) use rewrite::{Rewrite, RewriteKind};
+pub(crate) use signals::Signals;

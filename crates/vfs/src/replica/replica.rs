@@ -3,18 +3,18 @@
 //! It attaches the state machine, and makes readers wait until the node has *caught up*: applied the log as far as
 //! their kind of reads requires. It also adds the node's knowledge to the failures of statements, and logs them.
 
-use std::any::TypeId;
 use std::fmt::Display;
 use std::hash::{BuildHasher as _, RandomState};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use slimcluster::ShownProblem;
 use slimcluster::disk::{DiskStateMachine, OnDisk};
+use slimcluster::internal::Slot;
 use slimcluster::{Cluster, Problem, ProblemKind, ReadError, Refused, Stage, log};
-use slimcluster_pages::{Command, CommitId, Connection, Host as _, Instant, PageError, Pages, ScratchFolder, WriterId};
+use slimcluster_pages::{Command, CommitId, Connection, Host as _, Instant, PageError, Pages, WriterId};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
@@ -26,8 +26,9 @@ use super::log::{AnyOnDisk, MarkedCommits};
 use super::metrics::Gauges;
 use super::outages::Outages;
 use super::signals::Signals;
-use super::standing::Standing;
-use super::{registry, tasks};
+use crate::shell::Shells;
+
+use super::{Machine, Node, registry, tasks};
 use crate::base::address::{self, Access, Reads, Scheme};
 use crate::base::lock;
 use crate::direct::Wrapper;
@@ -52,16 +53,21 @@ pub(crate) struct Replica {
     /// The replicated file: its versions, its write lock and its commits.
     pub pages: Arc<Pages>,
     options: Mutex<Options>,
-    /// Whether the state machine is this crate's `Machine`. False for a `Database` of `slimcluster-sqlite`.
-    pub has_own_machine: bool,
+    pub node: Arc<Node>,
+    /// The database's place in the catalog. `None` for a `Database` of `slimcluster-sqlite`.
+    pub slot: Option<Slot>,
+    /// The `Tenants` that have migrated this database, and its epoch at that time.
+    pub migrated: tokio::sync::Mutex<Option<(u64, u64)>>,
+    /// Set at the first request of `slimcluster sql`.
+    pub(super) shells: Mutex<Option<Arc<Shells>>>,
     /// The program has a layer that brings its writes to the leader.
     pub are_writes_forwarded: watch::Sender<bool>,
     /// Counts the statements that have failed in an outage of the cluster.
     pub(super) outages: Outages,
     /// The task that compares the file of the last import call with the imported one.
     pub source_watch: Mutex<Option<AbortHandle>>,
-    /// The private runtime of this database.
-    pub background: Background,
+    /// A private runtime. The databases of a node share one, but each `Database` has its own.
+    pub background: Arc<Background>,
     /// The migration lock.
     pub migrations: Migrations,
     /// Predicts which transactions will write.
@@ -82,9 +88,8 @@ pub(crate) struct Replica {
     /// The handle for submitting commands and for reads. It does not keep the node running.
     pub(super) machine: Box<dyn AnyOnDisk>,
     /// The clock, and the wake-ups of the background tasks.
-    pub(super) signals: Arc<Signals>,
-    /// All replicas of a node share this channel.
-    pub(super) standing: watch::Receiver<Standing>,
+    pub signals: Arc<Signals>,
+
     /// The name of the database in its address, unique in this process.
     id: String,
     /// The folder in the addresses for drivers.
@@ -102,37 +107,69 @@ pub(crate) struct Replica {
     last_refusal: Mutex<Option<(ShownProblem, Instant)>>,
 }
 
-impl Replica {
-    /// Attaches the state machine that `machine` builds, and starts the tasks. Its flag becomes `has_found_state`.
-    pub async fn start<M: DiskStateMachine<Command: From<Command>>>(
-        cluster: &Cluster,
-        name: &str,
-        options: Options,
-        machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
-    ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
+/// The parts that a replica shares with its state machine.
+#[derive(Clone)]
+struct Parts {
+    pages: Arc<Pages>,
+    signals: Arc<Signals>,
+    has_found_state: Arc<AtomicBool>,
+}
+
+impl Parts {
+    fn new(node: &Node, name: Arc<str>, options: &Options) -> Result<Self, Error> {
         let limits = options.limits()?;
         crate::ffi::register()?;
-        let background = Background::start().await?;
-        let standing = Standing::watch(cluster)?;
-        let signals = Signals::new(cluster);
+        let signals = Signals::new(node, name);
         // `RandomState` makes the id random, so a restarted node is a new writer.
-        let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
-        let pages = Pages::new(Arc::clone(&signals) as _, own, limits);
-        let has_found_state = Arc::default();
-        let machine = machine(Arc::clone(&pages), Arc::clone(&has_found_state));
-        let attached = {
-            let cluster = cluster.clone();
-            let name = name.to_owned();
-            async move { cluster.replicate_on_disk(name, machine).await }
-        };
-        let machine = background.run(attached).await??;
-        if let Some(data) = cluster.wal_directory().map(PathBuf::from) {
-            background.runtime.spawn_blocking(move || ScratchFolder::remove_leftovers(&data));
-        }
-        let replica = registry::register(name, |id| Replica {
+        let own = WriterId(RandomState::new().hash_one(node.cluster.node_id().0));
+        Ok(Parts {
+            pages: Pages::new(Arc::clone(&signals) as _, own, limits),
+            signals,
+            has_found_state: Arc::default(),
+        })
+    }
+}
+
+impl Replica {
+    /// Attaches this crate's own state machine, and starts the tasks. No call waits for a disk.
+    pub(super) fn start(node: &Arc<Node>, slot: Slot, options: Options) -> Result<Arc<Self>, Error> {
+        let parts = Parts::new(node, Arc::clone(slot.name()), &options)?;
+        let Parts { pages, signals, has_found_state } = parts.clone();
+        let machine = Machine::new(pages, signals, has_found_state);
+        let machine = slot.attach(&node.cluster, machine, node.background.runtime.clone())?;
+        Ok(Replica::new(node, Some(slot), options, parts, Arc::clone(&node.background), &machine))
+    }
+
+    /// The same for the state machine of a `Database`, which `machine` builds. Its flag becomes `has_found_state`.
+    pub async fn start_wrapped<M: DiskStateMachine<Command: From<Command>>>(
+        cluster: &Cluster,
+        name: &str,
+        machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
+    ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
+        let (node, options) = (Node::of(cluster)?, Options::default());
+        let parts = Parts::new(&node, name.into(), &options)?;
+        let background = Background::start()?;
+        let machine = machine(Arc::clone(&parts.pages), Arc::clone(&parts.has_found_state));
+        let (cluster, name) = (cluster.clone(), name.to_owned());
+        let machine = background.run(async move { cluster.replicate_on_disk(name, machine).await }).await??;
+        Ok((Replica::new(&node, None, options, parts, background, &machine), machine))
+    }
+
+    fn new<M: DiskStateMachine<Command: From<Command>>>(
+        node: &Arc<Node>,
+        slot: Option<Slot>,
+        options: Options,
+        Parts { pages, signals, has_found_state }: Parts,
+        background: Arc<Background>,
+        machine: &OnDisk<M>,
+    ) -> Arc<Self> {
+        let replica = registry::register(machine.name(), |id| Replica {
             pages,
             options: Mutex::new(options),
-            has_own_machine: TypeId::of::<M>() == TypeId::of::<super::Machine>(),
+            node: Arc::clone(node),
+            slot,
+            migrated: Default::default(),
+            shells: Mutex::default(),
             are_writes_forwarded: Default::default(),
             outages: Outages::default(),
             source_watch: Mutex::default(),
@@ -145,7 +182,6 @@ impl Replica {
             wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
             signals,
-            standing,
             id,
             folder: OnceLock::new(),
             feeds: Feeds::default(),
@@ -158,9 +194,32 @@ impl Replica {
             last_failure: Default::default(),
             last_refusal: Default::default(),
         });
-        // `show` registers the metrics and the actions of `slimcluster sql`. `run` keeps them until the node stops.
-        replica.background.runtime.spawn(tasks::run(Arc::clone(&replica), tasks::show(&replica)));
-        Ok((replica, machine))
+        tasks::start(&replica, node.add(&replica));
+        replica
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.slot.as_ref().is_some_and(Slot::is_removed)
+    }
+
+    /// Rises when the content of the database may have been replaced.
+    pub fn epoch(&self) -> u64 {
+        self.signals.epoch.load(Ordering::SeqCst)
+    }
+
+    /// The database is removed, and its files are deleted. Ends all that still uses it.
+    pub(super) fn on_removed(&self) {
+        self.pages.on_removed();
+        self.signals.is_removed.store(true, Ordering::SeqCst);
+        self.signals.head.send_modify(|_| {});
+        registry::on_removed(&self.id);
+        self.node.changes.on_removed(&self.signals.name);
+        if let Some(folder) = self.folder.get() {
+            folder.remove(&self.id);
+        }
+        if let Some(watch) = lock(&self.source_watch).take() {
+            watch.abort();
+        }
     }
 
     pub fn name(&self) -> &str {
@@ -239,6 +298,9 @@ impl Replica {
             if std::mem::replace(&mut stage, self.cluster().status().stage) != stage {
                 since = self.now();
             }
+            if self.is_removed() {
+                return Err(Failure::of(PageError::Removed));
+            }
             // The log has a command for a state machine that this node lacks. `attach_stored` may still bring it.
             let lacks_machine = matches!(stage, Stage::WaitingForMachine { .. });
             let has_lasted = self.now().since(since) > FAILURE_LASTS_FOR;
@@ -282,6 +344,9 @@ impl Replica {
 
     /// The error for a failed read. A problem of the local store comes first, because it is the likely cause.
     pub(super) fn unreadable(&self, error: ReadError) -> PageError {
+        if self.is_removed() {
+            return PageError::Removed;
+        }
         self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error)))
     }
 
@@ -359,6 +424,9 @@ impl Replica {
     /// Replaces a vague failure by its cause: nodes that lack the database, or a full disk. A writer itself sees only
     /// that its commands are refused or unanswered.
     pub fn explain(&self, failure: Failure) -> Failure {
+        if self.is_removed() && failure.cause() != Cause::Unknown {
+            return Failure::of(PageError::Removed);
+        }
         // An empty database takes no write until all nodes have attached it.
         let may_lack_nodes =
             matches!(failure.cause(), Cause::Busy | Cause::Unavailable) && self.pages.figures().bytes == 0;
@@ -367,7 +435,7 @@ impl Replica {
             && let nodes = self.machine.nodes_without_database()
             && !nodes.is_empty()
         {
-            let remedy = format!("all nodes must run, and must attach {:?} or call attach_stored", self.name());
+            let remedy = format!("all nodes must attach {:?}, or call attach_stored", self.name());
             return Failure::new(Cause::Unavailable, format!("{}; {remedy}", Refused::Unreadable { nodes }));
         }
         if failure.cause() != Cause::Unavailable {
@@ -405,6 +473,6 @@ impl Replica {
     }
 
     fn can_read_locally(&self, reads: Reads) -> bool {
-        reads == Reads::Local && self.has_found_state.load(Ordering::Relaxed)
+        reads == Reads::Local && self.has_found_state.load(Ordering::Relaxed) && !self.is_removed()
     }
 }

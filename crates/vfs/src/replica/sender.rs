@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use slimcluster::internal::Catalog;
 use slimcluster::{Refused, SubmitError};
 use slimcluster_pages::{Command, Instant, PageError};
 use tokio::runtime::Handle;
@@ -34,6 +35,10 @@ const SUBMIT_FOR: Duration = Duration::from_secs(3);
 /// The same while the replica has a commit whose driver would ignore the error. The node forgets a command's id after
 /// this time.
 const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
+/// A running node attaches a new database of another one within this time.
+const ATTACHED_WITHIN: Duration = Duration::from_secs(2);
+/// Without the catalog, each new database costs time for each earlier one.
+const ORDINARY_MAX: usize = 1_000;
 /// The backoff between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 /// A submission of this age gets a task that reads its result. The timer waits twice as long, to take many at once.
@@ -150,22 +155,33 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
         };
     }
     result.map_err(|error| match error {
+        SubmitError::NotCommitted(_) if replica.is_removed() => PageError::Removed,
         SubmitError::NotCommitted(refused) => PageError::Unavailable(replica.with_problems(refused)),
         SubmitError::Unknown { .. } => PageError::Unknown(replica.with_problems("no majority has answered in time")),
         error => PageError::Unknown(error.to_string()),
     })
 }
 
-/// Holds back the commands of an empty database until all nodes can read them. Even a refused command would give the
-/// log a format that release 0.1.2 cannot open.
+/// Holds back the commands of an empty database until all nodes can read them. The catalog spares that wait, but it
+/// ends the way back to the last release. So it comes into force only if the database could not do without it.
 async fn wait_until_all_nodes_attach(replica: &Replica) -> Result<(), PageError> {
     let began = replica.now();
     loop {
         let nodes = replica.machine.nodes_without_database();
-        if nodes.is_empty() {
+        let waited = replica.now().since(began);
+        let needs_catalog = replica.node.count() > ORDINARY_MAX || !nodes.is_empty() && waited >= ATTACHED_WITHIN;
+        if let (true, Some(catalog), Some(_)) = (needs_catalog, replica.node.catalog.get(), &replica.slot)
+            && !catalog.is_in_force()
+            && catalog.nodes_without().is_empty()
+            && catalog.bring_into_force().await.is_ok()
+        {
             return Ok(());
         }
-        if replica.now().since(began) >= SUBMIT_FOR {
+        // With the catalog, the command itself waits for the creation of the database.
+        if nodes.is_empty() || replica.slot.is_some() && replica.node.catalog.get().is_some_and(Catalog::is_in_force) {
+            return Ok(());
+        }
+        if waited >= SUBMIT_FOR {
             replica.report_refusal(&nodes);
             return Err(PageError::Unavailable(replica.with_problems(Refused::Unreadable { nodes })));
         }

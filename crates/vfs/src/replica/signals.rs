@@ -2,6 +2,7 @@
 //!
 //! That crate reads no clock and starts no thread, so it asks for both through that trait.
 
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use slimcluster::internal::ElasticCache;
@@ -9,14 +10,16 @@ use slimcluster::{Cluster, log};
 use slimcluster_pages::{BlockCache, CommitId, Host, Instant};
 use tokio::sync::{Notify, watch};
 
+use super::Node;
+use super::changes::ChangeQueues;
 use super::sender::Sender;
 use crate::base::lock;
 
-pub(super) struct Signals {
+pub(crate) struct Signals {
     began: std::time::Instant,
     cache: Arc<SharedCache>,
     /// Submits commands to the Raft log. It is set when its task starts.
-    pub sender: OnceLock<Weak<Sender>>,
+    pub(super) sender: OnceLock<Weak<Sender>>,
     /// Wakes the sender task.
     pub commands: Notify,
     /// Wakes the task that runs the checkpoints.
@@ -25,20 +28,29 @@ pub(super) struct Signals {
     pub refusal: Notify,
     /// The last commit that readers see, for live feeds.
     pub head: watch::Sender<CommitId>,
+    /// Rises when the content of the database may have been replaced. Feeds end, and tenants are migrated again.
+    pub epoch: AtomicU64,
+    pub is_removed: AtomicBool,
+    pub name: Arc<str>,
+    changes: Arc<ChangeQueues>,
     #[cfg(test)]
-    pub manual_clock: super::seams::ManualClock,
+    pub(super) manual_clock: super::seams::ManualClock,
 }
 
 impl Signals {
-    pub fn new(cluster: &Cluster) -> Arc<Self> {
+    pub fn new(node: &Node, name: Arc<str>) -> Arc<Self> {
         Arc::new(Signals {
             began: std::time::Instant::now(),
-            cache: cache_of_process(cluster),
+            cache: cache_of_process(&node.cluster),
             sender: OnceLock::new(),
             commands: Notify::new(),
             checkpoint: Notify::new(),
             refusal: Notify::new(),
             head: Default::default(),
+            epoch: AtomicU64::new(0),
+            is_removed: false.into(),
+            name,
+            changes: Arc::clone(&node.changes),
             #[cfg(test)]
             manual_clock: Default::default(),
         })
@@ -78,7 +90,9 @@ impl Host for Signals {
     }
 
     fn on_version(&self, head: CommitId) {
-        self.head.send_if_modified(|last| std::mem::replace(last, head) != head);
+        if self.head.send_if_modified(|last| std::mem::replace(last, head) != head) {
+            self.changes.on_change(&self.name);
+        }
     }
 }
 

@@ -7,41 +7,53 @@ use std::time::Duration;
 
 use slimcluster::ProblemKind;
 use slimcluster::internal::SqlWrites;
-use slimcluster::metrics::ShownTable;
+
 use tokio::time::sleep;
 
 use super::sender::Sender;
 use super::standing::Standing;
 use super::{Replica, metrics};
-use crate::shell;
+use crate::base::lock;
 
 /// A slow node's refusal of writes ends by itself when the other nodes stop writing, so no event announces that.
 const REFUSALS_READ_EVERY: Duration = Duration::from_millis(500);
 
-/// Registers the database's metrics, and the actions behind `slimcluster sql`.
-pub(super) fn show(replica: &Arc<Replica>) -> ShownTable {
-    let shells = shell::Shells::new(Arc::clone(replica));
-    let of_rows = Arc::clone(replica);
-    let rows = move || vec![(of_rows.name().to_owned(), metrics::row(&of_rows))];
-    let shown = replica.cluster().show_table(metrics::table(), rows);
-    shown.with_read_only_actions(&["read"]).with_actions(move |action| shell::answer(Arc::clone(&shells), action))
+/// Runs the tasks, and keeps the replica alive, until the database is removed or the node has stopped. `is_shown` says
+/// whether the metrics have a row for it.
+pub(super) fn start(replica: &Arc<Replica>, is_shown: bool) {
+    let (replica, runtime) = (Arc::clone(replica), &replica.background.runtime);
+    let tasks = [
+        Some(runtime.spawn(Sender::run(Arc::clone(&replica)))),
+        Some(runtime.spawn(run_checkpoints(Arc::clone(&replica)))),
+        Some(runtime.spawn(follow_status(Arc::clone(&replica)))),
+        is_shown.then(|| runtime.spawn(metrics::follow_migrations(Arc::clone(&replica)))),
+    ];
+    runtime.spawn(async move {
+        tokio::select! {
+            () = wait_for_stop(&replica) => {}
+            () = wait_for_removal(&replica) => replica.on_removed(),
+        }
+        tasks.iter().flatten().for_each(tokio::task::JoinHandle::abort);
+        // The shells refer to the replica.
+        lock(&replica.shells).take();
+        replica.node.forget(&replica);
+    });
 }
 
-/// Runs the tasks, and keeps the replica and its row in the metrics alive, until the node has stopped.
-pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
-    let tasks = [
-        tokio::spawn(Sender::run(Arc::clone(&replica))),
-        tokio::spawn(run_checkpoints(Arc::clone(&replica))),
-        tokio::spawn(follow_status(Arc::clone(&replica))),
-        tokio::spawn(metrics::follow_migrations(Arc::clone(&replica))),
-    ];
+async fn wait_for_stop(replica: &Replica) {
     replica.cluster().stopping().await;
     // From now on, the node holds the write token only while it writes, so that the others need not take it over.
     replica.pages.on_stopping();
     replica.cluster().stopped().await;
     // This fails all connections that still wait for the write lock or for a commit.
     replica.pages.on_stopped();
-    tasks.iter().for_each(tokio::task::JoinHandle::abort);
+}
+
+async fn wait_for_removal(replica: &Replica) {
+    replica.machine.ended().await;
+    if !replica.is_removed() {
+        std::future::pending().await
+    }
 }
 
 /// Shows a health problem while this node refuses writes because it is slow. Returns whether any refusal is shown.
@@ -57,7 +69,7 @@ fn report_refusals(replica: &Replica) -> bool {
 /// Tells the writers which writes the node's health allows, when a leader is elected, and whether this node is the
 /// *home*: the leader to which the other nodes forward their writes. The home keeps the write token while it is idle.
 async fn follow_status(replica: Arc<Replica>) {
-    let mut standing = replica.standing.clone();
+    let mut standing = replica.node.standing.clone();
     let mut are_forwarded = replica.are_writes_forwarded.subscribe();
     let mut term = None;
     loop {
@@ -69,7 +81,7 @@ async fn follow_status(replica: Arc<Replica>) {
             replica.pages.on_new_leader();
         }
         replica.pages.set_home(*are_forwarded.borrow_and_update() && is_leader);
-        // A node may have a thousand databases, so a sound one sets no timer.
+        // A node may have thousands of databases, so a sound one sets no timer.
         let may_refuse = report_refusals(&replica) || writes != SqlWrites::All;
         tokio::select! {
             () = sleep(REFUSALS_READ_EVERY), if may_refuse => {}
@@ -84,6 +96,7 @@ async fn follow_status(replica: Arc<Replica>) {
 async fn run_checkpoints(replica: Arc<Replica>) {
     loop {
         replica.signals.checkpoint.notified().await;
+        let _turn = replica.node.checkpoints.acquire().await;
         let pages = Arc::clone(&replica.pages);
         // The store takes the remaining steps itself when it needs their result, and reports their errors.
         let _ = replica.background.run_blocking(move || while pages.step_checkpoint() {}).await;

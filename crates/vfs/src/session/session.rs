@@ -49,6 +49,8 @@ pub(crate) enum Purpose {
     ReadWrite,
     /// It copies an existing file into the empty database.
     Import,
+    /// It copies an existing file over the database.
+    Replace,
     /// A `slimcluster sql` shell that may write. Its statements are new each time, so the predictor does not know them.
     Operator {
         hold_max: Duration,
@@ -170,8 +172,11 @@ impl Session {
         let times = self.times(attempt);
         block_on(self.file.connection.reserve(times)).map_err(|error| self.on_lock_error(attempt, error))?;
         self.file.rewrite = statement.is_vacuum.then(|| self.replica.begin_vacuum());
-        self.write_state =
-            WriteState::Writing(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
+        self.write_state = WriteState::Writing(if matches!(self.purpose, Purpose::Import | Purpose::Replace) {
+            Kind::Import
+        } else {
+            Kind::Ordinary
+        });
         Ok(())
     }
 
@@ -299,7 +304,7 @@ impl Session {
         let is_alone = !first.is_of_transaction || mutant!(TransactionNotCaughtUp);
         match (self.purpose, self.replica.predictor.predict(first)) {
             (Purpose::ReadOnly, _) => Intent::Read,
-            (Purpose::Import, _) => Intent::WriteSettled,
+            (Purpose::Import | Purpose::Replace, _) => Intent::WriteSettled,
             (Purpose::Operator { .. }, _) if first.kind != StatementKind::Query => Intent::WriteSettled,
             // `Change` is a statement that wrote this database in its last run. A new one may write only a temporary
             // table. `QueryOfWriter` is a query whose recent transactions have all gone on to write.
@@ -409,7 +414,7 @@ impl Session {
     /// How long this attempt may wait for the write lock, and how long it may then hold up others.
     fn times(&self, Attempt { since, granted, .. }: Attempt) -> LockTimes {
         let (wait, hold) = match (self.purpose, &self.migration) {
-            (Purpose::Import, _) => (IMPORT_MAX, IMPORT_MAX),
+            (Purpose::Import | Purpose::Replace, _) => (IMPORT_MAX, IMPORT_MAX),
             (Purpose::Operator { hold_max }, migration) => {
                 (MIGRATION_WAIT, migration.as_ref().map_or(hold_max, |migration| migration.hold_max().max(hold_max)))
             }
@@ -423,7 +428,7 @@ impl Session {
         };
         let hold_max = self.replica.options().hold_max.max(hold);
         // A slow node refuses other writes, but no other node can do these for it.
-        let is_essential = self.migration.is_some() || self.purpose == Purpose::Import;
+        let is_essential = self.migration.is_some() || matches!(self.purpose, Purpose::Import | Purpose::Replace);
         LockTimes { since, deadline: since + granted.max(wait), hold_max, is_essential }
     }
 

@@ -16,7 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
 
 use super::journal::Journal;
-use crate::replica::{Replica, registry};
+use crate::replica::{Node, Replica};
 
 thread_local! {
     static LAST_USED: RefCell<Weak<Replica>> = const { RefCell::new(Weak::new()) };
@@ -33,8 +33,8 @@ pub(super) fn on_transaction(replica: &Arc<Replica>) {
 /// Creates a temporary file. `None` if no node of this process runs.
 pub(crate) fn open() -> Option<Journal> {
     let last = LAST_USED.try_with(|last| last.borrow().upgrade()).ok().flatten();
-    let last = last.filter(|replica| !replica.cluster().is_stopped());
-    last.or_else(|| registry::running().pop()).map(Journal::new)
+    let last = last.filter(|replica| !replica.cluster().is_stopped() && !replica.is_removed());
+    last.or_else(Node::any_replica).map(Journal::new)
 }
 
 pub(crate) fn note_failure() {

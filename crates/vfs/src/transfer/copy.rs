@@ -158,8 +158,8 @@ pub(crate) fn scratch_folder(cluster: &Cluster) -> Result<ScratchFolder, Error> 
 }
 
 /// An open file that is imported. The connection is closed before the folder is deleted.
-struct OpenSource {
-    connection: Handle,
+pub(super) struct OpenSource {
+    pub connection: Handle,
     /// The file that the connection reads.
     path: PathBuf,
     /// The temporary folder of that path, if the file had to be copied.
@@ -167,7 +167,7 @@ struct OpenSource {
 }
 
 /// Opens a file with `open`, or a copy of it if SQLite cannot read the file without writing.
-fn open_source(
+pub(super) fn open_source(
     cluster: &Cluster,
     path: &Path,
     open: fn(&Path, i32) -> Result<Handle, SqliteError>,
@@ -209,7 +209,7 @@ fn open_version(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
 }
 
 /// Like `open_version`, and checks the structure of the file.
-fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
+pub(super) fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
     let source = open_version(path, flags)?;
     // SQLite reads the missing end of a page as zeros.
     let page_bytes = source.run(c"PRAGMA page_size")?.parse().unwrap_or(1);

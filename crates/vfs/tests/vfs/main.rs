@@ -24,6 +24,7 @@ mod replicas;
 mod returning;
 mod rewrites;
 mod starting;
+mod tenants;
 mod transactions;
 mod tuning;
 mod using;

@@ -32,6 +32,8 @@ pub struct Fetch {
     backlog: Arc<Backlog>,
     incoming: Box<dyn Incoming>,
     piece_bytes: usize,
+    /// The creation of the machine whose image this is.
+    created: LogId,
     /// The file equals this image up to `offset`.
     image: Option<ImageRecord>,
     offset: u64,
@@ -55,7 +57,16 @@ pub enum Fetched {
 impl Fetch {
     pub fn new(backlog: Arc<Backlog>, incoming: Box<dyn Incoming>, piece_bytes: usize) -> Self {
         let piece_bytes = piece_bytes.min(PIECE_BYTES_MAX);
-        Fetch { backlog, incoming, piece_bytes, image: None, offset: 0, hashes: VecDeque::new(), bad_reads: Vec::new() }
+        Fetch {
+            backlog,
+            incoming,
+            piece_bytes,
+            created: LogId::default(),
+            image: None,
+            offset: 0,
+            hashes: VecDeque::new(),
+            bad_reads: Vec::new(),
+        }
     }
 
     /// The next request. `None` if this node needs no image.
@@ -65,6 +76,10 @@ impl Fetch {
             self.end();
             return Ok(None);
         };
+        let created = self.backlog.lock().created;
+        if std::mem::replace(&mut self.created, created) != created {
+            self.begin_anew();
+        }
         let offset = self.offset;
         let length = self.piece_bytes;
         let mut own = self.incoming.read(offset, length).inspect_err(|_| self.begin_anew())?;
@@ -80,6 +95,7 @@ impl Fetch {
             length: length as u32,
             hash: xxh3_64(&own),
             wants_hashes,
+            created: self.created.index.0,
             continued_id: self.image.filter(|_| offset > 0).map(|image| image.id),
         }))
     }
@@ -129,7 +145,13 @@ impl Fetch {
         }
         self.incoming.finish(image.bytes)?;
         self.end();
-        self.backlog.change(|state| state.received_image = Some(LogId::new(Term(image.term), Index(image.index))));
+        let last = LogId::new(Term(image.term), Index(image.index));
+        self.backlog.change(|state| {
+            // The machine may have been removed meanwhile.
+            if state.created == self.created && state.removed <= last {
+                state.received_image = Some(last);
+            }
+        });
         Ok(Fetched::Whole)
     }
 

@@ -53,6 +53,26 @@ pub trait DiskMachine: Send {
 
     /// The node no longer uses the state, and waits for an image of another node.
     fn on_damage(&mut self, _reason: &str) {}
+
+    /// Closes and deletes the files of a listable machine if their commands come before `entry`. Returns whether it
+    /// has. The next call is [`DiskMachine::open`], or none.
+    fn remove_before(&mut self, _entry: LogId, _unknown: UnknownFiles) -> Result<bool, DiskError> {
+        Ok(false)
+    }
+
+    /// The first batch since the machine was opened begins with this command.
+    fn before_first_batch(&mut self, _first: LogId) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+/// The fate of files of which no command is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnknownFiles {
+    /// At a creation: they may be the image from a backup.
+    Keep,
+    /// At a removal.
+    Remove,
 }
 
 /// The whole state at one moment, as the bytes of one file. Later commands do not change them.

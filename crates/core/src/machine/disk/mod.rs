@@ -2,7 +2,7 @@
 //!
 //! The host (the apply loop) checks their commands like all others: for duplicates, for readability on all nodes, and
 //! for a lost fence. But it applies none of them. It adds each one to the machine's [`Backlog`], and records a
-//! placeholder in the session. A [`Replica`] applies the backlog on a thread of its own. So a slow command delays only
+//! placeholder in the session. A [`Replica`] applies the backlog on another thread. So a slow command delays only
 //! its own machine.
 //!
 //! ```text
@@ -28,7 +28,7 @@
 //! Deliberately absent: deadlines, and replies to commands that an image includes.
 //!
 //! Reading order: `machine` (the traits), `bookmark`, `batch`, `backlog`, `deferred` (the machine as the host sees it),
-//! `replica`, `transfer`, `fetch`, `comparison`.
+//! `backlogs` (those of all machines, and their removal), `replica`, `transfer`, `fetch`, `comparison`.
 //!
 //! # The path of a command
 //!
@@ -43,6 +43,7 @@
 //! counts a rare situation for the simulator.
 
 mod backlog;
+mod backlogs;
 mod batch;
 mod bookmark;
 mod comparison;
@@ -55,13 +56,16 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
-pub use backlog::Backlog;
+pub(super) use backlog::SnapshotOrigin;
+pub use backlog::{Backlog, Listing};
+pub(super) use backlogs::RequiredCommands;
+pub use backlogs::{BACKLOG_BYTES_MAX, Backlogs, Orphans};
 pub use batch::RawBatch;
 pub use bookmark::{Bookmark, Digest};
 pub use comparison::Comparison;
+pub(super) use deferred::queue_commands;
 pub use deferred::{CODEC_DISK, Deferred, is_deferred};
-pub(super) use deferred::{DiskBacklogs, RequiredCommands};
 pub use fetch::{Fetch, Fetched};
-pub use machine::{DiskError, DiskMachine, Image, Incoming};
+pub use machine::{DiskError, DiskMachine, Image, Incoming, UnknownFiles};
 pub use replica::{Answer, Replica, Step, Trouble};
 pub use transfer::{ImageWish, PieceRequest, PieceResponse};

@@ -120,9 +120,9 @@ fn the_node_learns_when_the_trouble_of_a_replica_begins_and_ends() {
 #[test]
 fn a_failure_from_before_the_registration_counts() {
     let backlog = Arc::new(Backlog::new(1, Box::new(|| ())));
-    backlog.lock_for_trouble().failure = Some("broken".to_owned());
-    let mut backlogs = DiskBacklogs::default();
-    backlogs.add("sql", Some(backlog));
+    backlog.lock().set_failure("broken".to_owned());
+    let backlogs = Backlogs::default();
+    backlogs.add("sql", backlog).unwrap();
     assert_eq!(backlogs.failure().as_deref(), Some("machine \"sql\": broken"));
 }
 

@@ -56,6 +56,9 @@ pub struct PieceRequest {
     /// The image of the earlier pieces. If the sender has another one now, it only names that.
     #[prost(fixed64, optional, tag = "7")]
     pub(super) continued_id: Option<u64>,
+    /// The index of the entry that has created a listed machine, so that no other one of that name answers.
+    #[prost(uint64, tag = "8")]
+    pub(super) created: u64,
 }
 
 /// The default says that the sender has no such image now.
@@ -131,6 +134,9 @@ impl BacklogState {
 impl Backlog {
     /// Answers a peer. This reads from the disk, on the caller's thread.
     pub fn serve(&self, mut clock: impl FnMut() -> Instant, request: &PieceRequest) -> PieceResponse {
+        if self.lock().created.index.0 != request.created {
+            return PieceResponse::default();
+        }
         let now = clock();
         let wanted = LogId::new(Term(request.term), Index(request.index));
         let exported = self.lock().exported.as_mut().filter(|exported| exported.last >= wanted).map(|exported| {
@@ -197,14 +203,10 @@ impl Backlog {
         })
     }
 
-    /// Asks for an image at the next snapshot of the host. A backup needs all machines at one moment.
+    /// Asks for images at the next snapshot of the host. A backup needs all machines at one moment.
     #[must_use = "the request ends when this value is dropped"]
     pub fn cut_at_next_snapshot(&self) -> Arc<ImageWish> {
-        let mut state = self.lock();
-        // Backups that wait at the same time share one request.
-        let request = state.backup_request.upgrade().unwrap_or_default();
-        state.backup_request = Arc::downgrade(&request);
-        request
+        self.lock().totals.request_backup()
     }
 
     /// Whether the replica can still export an image after exactly the command `last`: it has no error, and has not
@@ -212,7 +214,7 @@ impl Backlog {
     pub fn can_cut_at(&self, last: LogId) -> bool {
         let state = self.lock();
         // The last item of `recent` is the bookmark of the present state. The list is empty unless that is open.
-        !state.has_trouble && state.recent.back().is_some_and(|own| own.last <= last)
+        !state.has_trouble && last >= state.begins_after && state.recent.back().is_some_and(|own| own.last <= last)
     }
 
     /// The image after exactly this command. If there is none, the replica makes it, unless it is past that command.
@@ -223,7 +225,7 @@ impl Backlog {
                 .as_ref()
                 .filter(|exported| exported.last == last)
                 .map(|exported| Arc::clone(&exported.image));
-            if image.is_none() {
+            if image.is_none() && last >= state.begins_after {
                 state.export_at.get_or_insert(last);
                 // The backup may have taken a later snapshot than the one for which it has reserved an image. That
                 // image must expire, or it would block the needed one.

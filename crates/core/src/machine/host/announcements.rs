@@ -49,6 +49,7 @@ impl Host {
             self.replicated.announce(announced, entry.index, header.log_time);
             self.note_machines(header.log_time);
         }
+        self.adopt_machines(entry.index).map_err(|error| self.halt(entry.index, error.to_string()))?;
         // Take a snapshot when a log of release 0.1.0 is converted. Its Postcard commands have no field names, so they
         // would be decoded wrongly once the application changes its types. After the snapshot, no node replays them.
         self.is_snapshot_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };
@@ -81,6 +82,8 @@ impl Host {
                 {
                     agreed.push((name.clone(), *id));
                 }
+                // The log would ignore this announcement, and the node would wait for it forever.
+                _ if self.replicated.catalog.has_name(name) => {}
                 _ => unannounced.push(entry(name, Some(readable.clone()))),
             }
         }
@@ -94,7 +97,8 @@ impl Host {
         // Withdraw the announcements of machines that this build no longer has. A machine whose state is in the
         // snapshot or on disk is not withdrawn, because the application may still register it.
         for (name, (.., info)) in announced.iter() {
-            let is_stored = self.unregistered_states.contains_key(*name) || info.last_on_disk.is_some();
+            let is_stored =
+                self.unregistered_states.contains_key(*name) || info.last_on_disk.is_some() || info.is_catalog_in_force;
             if !is_stored && !self.registered.contains_key(*name) {
                 // An entry without readable commands withdraws the machine.
                 unannounced.push(entry(name, None));
@@ -141,7 +145,7 @@ impl Host {
         Builds {
             versions: replicated.versions(),
             without_fences: replicated.nodes_without_fences(),
-            has_disks: !self.disks.is_empty(),
+            has_disks: !self.disks.is_empty() || replicated.catalog.id.is_some(),
             era: replicated.era,
             is_empty: replicated.has_no_builds(),
             nodes: nodes.collect(),

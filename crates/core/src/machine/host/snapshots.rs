@@ -18,11 +18,10 @@ use bytes::Bytes;
 use super::{Host, catch_panic};
 use crate::format::LogFormat;
 use crate::machine::builds::FOUNDERS_JOIN_TIME;
+use crate::machine::disk::SnapshotOrigin;
 use crate::machine::outcome::Unblocked;
 use crate::machine::replicated::{MachineInfo, Replicated};
-use crate::machine::snapshot::{
-    self, Contents, EncodedState, NewSnapshot, Source, Written, last_commands_on_disk, unwritable,
-};
+use crate::machine::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, Written, unwritable};
 use crate::machine::typed::MachineError;
 use crate::mutants::mutant;
 use crate::run::Cursor;
@@ -124,8 +123,15 @@ impl Host {
 
     /// Takes note of a snapshot that was written. Returns its baseline, or why it could not be written. Returns `None`
     /// if the storage has given it up for a newer one from another node, or if [`Host::poll_disks`] ends it later.
-    pub fn end_snapshot(&mut self, written: Written) -> Option<Result<Baseline, String>> {
-        if written.bytes.is_ok() && !self.disks.have_synced(&written.needs) {
+    pub fn end_snapshot(&mut self, mut written: Written) -> Option<Result<Baseline, String>> {
+        if written.bytes.is_ok() {
+            self.disks.begin_sync(&mut written.needs, self.snapshot_at);
+        }
+        self.end_if_synced(written)
+    }
+
+    fn end_if_synced(&mut self, mut written: Written) -> Option<Result<Baseline, String>> {
+        if written.bytes.is_ok() && !self.disks.have_synced(SnapshotOrigin::Own, &mut written.needs) {
             sometimes(Situation::SnapshotAwaitedSync);
             self.snapshot_stage = SnapshotStage::AwaitingSync(written);
             return None;
@@ -160,7 +166,7 @@ impl Host {
     /// `None` whenever a step of a replica concerns the host.
     pub fn poll_disks(&mut self) -> Option<Unblocked> {
         if let Some((index, received)) = self.receiving.as_mut().filter(|(_, received)| received.awaits_disk)
-            && self.disks.have_fetched(&self.commands_to_fetch) == Ok(true)
+            && self.disks.have_synced(SnapshotOrigin::Leader, &mut self.commands_to_fetch)
         {
             received.awaits_disk = false;
             return Some(Unblocked::Received(*index, *received));
@@ -178,7 +184,7 @@ impl Host {
             return None;
         }
         // This returns to `AwaitingSync` if a machine has still not synced.
-        self.end_snapshot(written).map(Unblocked::Taken)
+        self.end_if_synced(written).map(Unblocked::Taken)
     }
 
     /// Stores the next piece of a snapshot from another node. Returns how much of the snapshot is here now. After an
@@ -211,10 +217,14 @@ impl Host {
             let snapshot = self.snapshots.open_unfinished(index).map_err(|error| error.to_string())?;
             // The application may learn only here which machines it must attach.
             let contents = snapshot::read(PieceReader::new(Arc::clone(&snapshot)), index);
-            self.in_snapshot = contents.ok().map(|contents| contents.replicated.versions());
-            self.commands_to_fetch = last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
-            // This also makes each machine on disk fetch a peer's state, if it lacks its command.
-            received.awaits_disk = !self.disks.have_fetched(&self.commands_to_fetch)?;
+            self.commands_to_fetch = snapshot::last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
+            if let Ok(Contents { replicated, .. }) = contents {
+                self.in_snapshot = Some(replicated.versions());
+                self.follow_catalog(&replicated).map_err(|error| error.to_string())?;
+            }
+            // This makes each machine on disk fetch a peer's state, if it lacks its command.
+            self.disks.begin_fetch(&mut self.commands_to_fetch)?;
+            received.awaits_disk = !self.commands_to_fetch.is_empty();
         }
         self.receiving = Some((index, received));
         Ok(received)
@@ -288,7 +298,14 @@ impl Host {
         }
         let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
         let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
+        self.follow_catalog(&replicated)?;
+        for (_, listed) in replicated.catalog.iter() {
+            if let (Some(last), Some(backlog)) = (listed.last_command, self.disks.get(&listed.name)) {
+                backlog.continue_after(last);
+            }
+        }
         self.replicated = replicated;
+        self.forget_listed_registrations();
         self.snapshot_schedule.state_bytes = bytes;
         self.restored_at = applied;
         // Keep the old id if the snapshot lacks the session. The next step then reports that session as lost.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster_core::io::{CommandKind, Commands};
 use slimcluster_core::machine::disk::{
-    Backlog, CODEC_DISK, Comparison, Deferred, DiskMachine, Fetch, Replica, Trouble,
+    Backlog, Backlogs, CODEC_DISK, Comparison, Deferred, DiskMachine, Fetch, Replica, Trouble,
 };
 use slimcluster_core::machine::{Applied, Host, ReadableCommands};
 use slimcluster_core::random::Random;
@@ -27,6 +27,8 @@ const NUMBER: u8 = 0xcf;
 
 pub struct DiskCopy {
     pub backlog: Arc<Backlog>,
+    /// The list of all backlogs, which tells the busy ones how far the log is durable.
+    pub backlogs: Arc<Backlogs>,
     pub replica: Replica,
     pub fetch: Fetch,
     /// The apply thread must ask the host for snapshots that have waited.
@@ -82,6 +84,7 @@ impl DiskCopy {
             replica: Replica::new(Box::new(machine), Arc::clone(&backlog), Arc::default(), rng.next()),
             fetch: Fetch::new(Arc::clone(&backlog), Box::new(incoming), parameters.piece_bytes),
             backlog,
+            backlogs: Arc::clone(host.backlogs()),
             concerns_host: false,
             comparison: Comparison::default(),
             calls,

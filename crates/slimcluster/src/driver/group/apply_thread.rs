@@ -319,9 +319,10 @@ impl<O: ApplyObserver> SharedApplier<O> {
 
     fn warn_of_slow_apply(&self, took: Duration) {
         // The application cannot change the state machines of the library, and those on disk have their own threads.
-        let on_disk = self.shared.disks.all();
-        let is_application_machine =
-            |name: &String| !name.starts_with(slimcluster_core::machine::LIBRARY) && !on_disk.contains_key(name);
+
+        let is_application_machine = |name: &String| {
+            !name.starts_with(slimcluster_core::machine::LIBRARY) && self.shared.disks.get(name).is_none()
+        };
         let attached = self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
         let has_application_machine = attached.keys().any(is_application_machine);
         drop(attached);
@@ -375,11 +376,17 @@ impl<O: ApplyObserver> SharedApplier<O> {
         }
         applier.observer.after_publish(published);
         let machines = applied.machines.clone();
+        let left_to_catalog = std::mem::take(&mut applied.left_to_catalog);
         self.shared.inbox.report(Input::Applied(applied));
-        if !machines.is_empty() {
+        if !machines.is_empty() || !left_to_catalog.is_empty() {
             // Publish new machine ids only after the report to the core. A caller that finds an id here submits at
             // once, and the core must know the id by then.
-            self.shared.machines.send_modify(|known: &mut BTreeMap<_, _>| known.extend(machines));
+            self.shared.machines.send_modify(|known: &mut BTreeMap<_, _>| {
+                known.extend(machines);
+                for name in &left_to_catalog {
+                    known.remove(name);
+                }
+            });
             self.shared.announce_change();
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! A *run* is a batch of log entries, a *piece* is a part of a snapshot, and a *baseline* describes the last entry that
 //! a snapshot covers. The `Host` owns the state machines, and the `observer` tells the built-in services what it has
-//! applied. `shared.disks` has the on-disk state machines, each with a further thread.
+//! applied. `shared.disks` has the on-disk state machines, with further threads.
 
 use std::io;
 use std::sync::Arc;
@@ -57,6 +57,7 @@ impl<O: ApplyObserver> Workers<O> {
         // On-disk state machines keep their files in the same data directory, and must be able to wake the apply
         // thread.
         shared.disks.start(workers.snapshots.folder(), durability, workers.apply.waker());
+        shared.disks.backlogs().set_log(Some(workers.reader()));
         Ok(workers)
     }
 
@@ -77,7 +78,7 @@ impl<O: ApplyObserver> Workers<O> {
             Output::Restore(baseline) => self.apply.send(Job::Restore(baseline)),
             Output::Apply(runs) => self.apply.apply(runs),
             // On-disk state machines may now apply the commands up to `index`, because the log has them durably.
-            Output::Durable(index) => self.shared.disks.on_durable(index),
+            Output::Durable(index) => self.shared.disks.backlogs().on_durable(index),
             // The node has taken a new id.
             Output::Renamed { node, generation } => self.apply.send(Job::ChangeOwner(node, generation)),
             // `damaged` names a stored snapshot that the new one must replace.

@@ -99,5 +99,5 @@ fn setup_error(error: BoxError) -> Error {
     let causes = std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string);
     let add = |text: String, cause: String| if text.contains(&cause) { text } else { format!("{text}: {cause}") };
     let text = causes.fold(error.to_string(), add);
-    ExtensionError::internal(error).with_text(text).into()
+    crate::error::extension::with_text(ExtensionError::internal(error), text).into()
 }

@@ -101,7 +101,7 @@ impl Cluster {
     {
         let handler = Arc::new(handler);
         let runtime = Handle::current();
-        let start = move |from, bytes| {
+        let start = move |from, _: &str, bytes| {
             let handler = Arc::clone(&handler);
             runtime.spawn(boxed(async move { handler(from, bytes).await.into() }))
         };
@@ -114,12 +114,38 @@ impl Cluster {
     where
         F: Future<Output = Vec<u8>> + Send + 'static,
     {
-        let start = move |_, _| {
+        let start = move |_, _: &str, _| {
             let answer = handler();
             tokio::spawn(boxed(async move { answer.await.into() }))
         };
         // The node has only just started, so the topic is free.
         let _ = self.services().topics.answer(topic.to_owned(), Box::new(start));
+    }
+
+    /// Answers the requests of all topics in `folder`, on the node's thread. The handler gets the rest of the topic.
+    pub(crate) fn answer_in_folder<F>(
+        &self,
+        folder: &'static str,
+        handler: impl Fn(NodeId, &str, Bytes) -> F + Send + 'static,
+    ) where
+        F: Future<Output = Vec<u8>> + Send + 'static,
+    {
+        let start = move |from, topic: &str, bytes| {
+            let answer = handler(from, &topic[folder.len()..], bytes);
+            tokio::spawn(boxed(async move { answer.await.into() }))
+        };
+        // This fails only if the node is stopping.
+        let _ = self.services().topics.answer(folder.to_owned(), Box::new(start));
+    }
+
+    /// Like [`Cluster::answer_in_folder`], for messages.
+    pub(crate) fn listen_in_folder(
+        &self,
+        folder: &'static str,
+        listener: impl Fn(NodeId, &str, &Bytes) + Send + 'static,
+    ) {
+        let listen = move |from, topic: &str, bytes: &Bytes| listener(from, &topic[folder.len()..], bytes);
+        self.services().topics.listen(folder, Box::new(listen));
     }
 
     /// Checks the size, the topic, the recipient, and that the cluster is small enough for a connection to each member.

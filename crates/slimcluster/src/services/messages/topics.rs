@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
+use slimcluster_core::machine::LIBRARY;
 use slimcluster_core::peers::topics::{OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
@@ -33,7 +34,10 @@ const SLICE_COPIES: usize = 4_096;
 const CLEANED_EVERY: usize = 1_000;
 
 /// Starts the application's handler of one request.
-type StartHandler = Box<dyn Fn(NodeId, Bytes) -> JoinHandle<Bytes> + Send>;
+type StartHandler = Box<dyn Fn(NodeId, &str, Bytes) -> JoinHandle<Bytes> + Send>;
+
+/// Gets a message with its sender and its topic, on the node's thread.
+type Listener = Box<dyn Fn(NodeId, &str, &Bytes) + Send>;
 
 pub(in crate::services) struct Topics {
     registry: Mutex<Registry>,
@@ -61,6 +65,8 @@ struct Registry {
     /// Counts the calls of `subscribe`.
     subscriptions: usize,
     handlers: BTreeMap<String, Handler>,
+    /// The library's listeners, each for all topics in one [`folder`].
+    listeners: BTreeMap<&'static str, Listener>,
     is_closed: bool,
 }
 
@@ -129,8 +135,18 @@ impl Topics {
         Ok(())
     }
 
+    pub(super) fn listen(&self, folder: &'static str, listener: Listener) {
+        let mut registry = lock(&self.registry);
+        if !registry.is_closed {
+            registry.listeners.insert(folder, listener);
+        }
+    }
+
     pub(super) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
-        let Registry { subscribed, round_robin, .. } = &mut *lock(&self.registry);
+        let Registry { subscribed, round_robin, listeners, .. } = &mut *lock(&self.registry);
+        if let Some(listener) = folder(topic).and_then(|folder| listeners.get(folder)) {
+            listener(from, topic, bytes);
+        }
         if subscribed.get_mut(topic).is_some_and(|subscribers| subscribers.take(from, Some(bytes))) {
             round_robin.push_back(topic.to_owned());
             self.has_backlog.notify_one();
@@ -195,13 +211,19 @@ impl Topics {
         bytes: Bytes,
     ) -> Result<(JoinHandle<Bytes>, OwnedSemaphorePermit), Unanswered> {
         let mut registry = lock(&self.registry);
-        let Handler { start, quotas } = registry.handlers.get_mut(topic).ok_or(Unanswered::NoHandler)?;
+        let key = folder(topic).filter(|_| !registry.handlers.contains_key(topic)).unwrap_or(topic);
+        let Handler { start, quotas } = registry.handlers.get_mut(key).ok_or(Unanswered::NoHandler)?;
         // Forget the senders without running requests. Their quota is full, like a new one.
         quotas.retain(|_, quota| quota.available_permits() < HANDLED_BYTES_MAX);
         let quota = quotas.entry(from).or_insert_with(|| Arc::new(Semaphore::new(HANDLED_BYTES_MAX)));
         let taken = Arc::clone(quota).try_acquire_many_owned(bytes.len().max(REQUEST_BYTES_MIN) as u32);
-        taken.map(|taken| (start(from, bytes), taken)).map_err(|_| Unanswered::Overloaded)
+        taken.map(|taken| (start(from, topic, bytes), taken)).map_err(|_| Unanswered::Overloaded)
     }
+}
+
+/// A topic of the library up to its last slash. One handler serves all its topics, such as those of all databases.
+fn folder(topic: &str) -> Option<&str> {
+    if topic.starts_with(LIBRARY) { Some(&topic[..=topic.rfind('/')?]) } else { None }
 }
 
 /// The messages that wait in one subscription.

@@ -93,7 +93,7 @@ struct Exchange {
 impl Exchange {
     fn answer(&self, topic: &str, handler: fn(&Exchange, NodeId, &[u8]) -> Bytes) {
         let this = self.clone();
-        let start = move |peer, bytes: Bytes| {
+        let start = move |peer, _: &str, bytes: Bytes| {
             let this = this.clone();
             tokio::spawn(boxed(async move { handler(&this, peer, &bytes) }))
         };

@@ -12,7 +12,8 @@ use crate::machine::{Body, Done, ImportStep};
 use crate::sql::text::{OWN_PREFIX, check_migration, hash_of_migration, quoted};
 use crate::{Executed, SqlError, Statement, Transaction, Value};
 
-pub(super) const IMPORT_RUNS: &str = "an import is not complete: wait for it, or import a file again";
+pub(super) const IMPORT_RUNS: &str =
+    "an import is not complete: wait for it, or import a file again with Database::import";
 
 /// Applies a command within its savepoint, and ends the savepoint. The changed rows go into `digest`, which the nodes
 /// compare. The outer error means that the SQLite transaction of the whole batch cannot go on.
