@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::time::Duration;
@@ -48,6 +49,8 @@ pub enum System {
     Postgresql,
     /// A plain SQLite file in WAL mode, with synchronous=FULL.
     File,
+    /// Like `leader`, with a database for each tenant and 1,024 descriptors.
+    Tenants,
     /// Like `leader`, without the further databases of the row `tenants`.
     Single,
 }
@@ -67,6 +70,7 @@ impl System {
             System::Hiqlite => "hiqlite",
             System::Postgresql => "postgresql",
             System::File => "file",
+            System::Tenants => "tenants",
             System::Single => "one database",
         }
     }
@@ -78,7 +82,7 @@ pub struct Cluster {
     pub copies: Vec<Process>,
     /// The term at the start, if the copies are nodes.
     term: Option<u64>,
-    folder: PathBuf,
+    pub folder: PathBuf,
     postgresql: Option<Servers>,
 }
 
@@ -114,7 +118,16 @@ impl Cluster {
         Ok(cluster)
     }
 
-    async fn find_leader(&mut self) -> Result<usize> {
+    /// Kills the copies at these places, and starts them again. They have no connections then.
+    pub fn restart(&mut self, system: System, places: Range<usize>) -> Result<()> {
+        let hosts: Vec<u16> = self.copies.drain(places).map(|copy| copy.host).collect();
+        for host in hosts {
+            self.copies.push(Process::start(system, &std::env::current_exe()?, host, &self.folder, None)?);
+        }
+        Ok(())
+    }
+
+    pub async fn find_leader(&mut self) -> Result<usize> {
         for _ in 0..600 {
             let states: Vec<State> = self.order(3, &Order::Describe)?;
             if let Some(leader) = states.iter().position(|state| state.is_leader)
@@ -203,6 +216,7 @@ impl Process {
         command.args(matches!(system, System::Cache | System::Tuned).then_some("--large-cache"));
         command.args(matches!(system, System::Plans | System::Tuned).then_some("--stable-plans"));
         command.args((system == System::Limited).then_some("--memory-limit"));
+        command.args((system == System::Tenants).then_some("--tenants"));
         // Each system has its own ports, so that all can run at the same time.
         command.env(hosts::SLOT, (system as u8).to_string());
         command.env_remove(OTHER_DATABASE).envs(other_database.map(|url| (OTHER_DATABASE, url)));

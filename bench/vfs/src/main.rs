@@ -29,6 +29,7 @@ mod slices;
 mod standby;
 #[path = "../../src/table.rs"]
 mod table;
+mod tenant_copy;
 mod tenants;
 
 use std::path::PathBuf;
@@ -78,7 +79,7 @@ struct Plan {
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     seconds: Option<u64>,
     /// The further databases of the row `tenants`.
-    #[arg(long, value_delimiter = ',', default_value = "100,300,1000", value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, value_delimiter = ',', default_value = "100,1000,10000", value_parser = value_parser!(u16).range(1..))]
     databases: Vec<u16>,
     #[arg(long, hide = true, requires = "data")]
     node: Option<u16>,
@@ -106,7 +107,7 @@ enum Case {
     Queries,
     /// The pause of the service after a kill of its leader, and under `torture zones` after the loss of its host.
     Failover,
-    /// The costs of many databases: their attach, an idle node, and commits beside them.
+    /// The costs of many databases: their creation, an idle node, commits beside them, a restart and backups.
     Tenants,
 }
 

@@ -10,7 +10,7 @@ use slimcluster_vfs::DatabaseFile;
 
 use crate::cluster::Result;
 use crate::load::{self, Client, Workload};
-use crate::{hosts, service, tenants};
+use crate::{hosts, service, tenant_copy};
 
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
@@ -29,6 +29,8 @@ pub struct Tuning {
     stable_plans: bool,
     #[arg(long, hide = true)]
     memory_limit: bool,
+    #[arg(long, hide = true)]
+    tenants: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,10 +54,7 @@ pub enum Order {
         has_layer: bool,
         pool: service::Pool,
     },
-    /// Attaches this many further databases. The answer is that of [`tenants::attach`].
-    Attach(u16),
-    /// Creates a table with a row in each of these databases.
-    FillAttached,
+    Tenants(tenant_copy::Order),
     /// The answer is the [`State`].
     Describe,
 }
@@ -79,7 +78,8 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
         }
     };
     let cluster = node.as_ref().map(|(cluster, _)| cluster).ok_or("this copy has no node");
-    let (mut clients, mut further) = (Vec::<Client>::new(), Vec::new());
+    let mut clients = Vec::<Client>::new();
+    let mut tenants = if tuning.tenants { Some(tenant_copy::Copy::attach(cluster?).await?) } else { None };
     let mut confirmed = None;
     let mut services = service::Services::default();
     // This blocks only the main thread, which runs no task.
@@ -105,8 +105,7 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 let layer = if has_layer { node.as_ref() } else { None };
                 json!(services.start(number, &socket, &url, layer, pool).await?)
             }
-            Order::Attach(count) => json!(tenants::attach(cluster?, count, &mut further, &mut clients).await?),
-            Order::FillAttached => json!(tenants::fill(&further).await?),
+            Order::Tenants(order) => tenants.as_mut().ok_or("this copy has no tenants")?.obey(order).await?,
             Order::Describe => {
                 let status = cluster?.status();
                 json!(State {
@@ -133,7 +132,7 @@ async fn start(number: u16, data: &Path, tuning: Tuning) -> Result<(Cluster, Dat
     let builder = if tuning.large_cache { builder.sql_cache(LARGE_CACHE_BYTES) } else { builder };
     let builder = if tuning.memory_limit { builder.memory_limit(MEMORY_LIMIT_BYTES) } else { builder };
     let options = slimcluster_vfs::Options::default().stable_query_plans(tuning.stable_plans);
-    let cluster = builder.start().await?;
+    let cluster = if tuning.tenants { tenant_copy::start(builder, data).await? } else { builder.start().await? };
     let db = options.attach(&cluster, "bench").await?;
     Ok((cluster, db))
 }

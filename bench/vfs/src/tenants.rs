@@ -1,146 +1,161 @@
-//! The row `tenants`: what a node pays for many databases that nobody uses at the moment.
+//! The row `tenants`: what a cluster pays for many databases. `tenant_copy.rs` has the work of its nodes.
 
-use std::cell::Cell;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use slimcluster_vfs::DatabaseFile;
+use slimcluster_backup::{Backups, Contents};
 use tokio::time::sleep;
 
 use crate::Plan;
-use crate::cluster::System::{Earlier, Leader, Single};
+use crate::cluster::System::{Single, Tenants};
 use crate::cluster::{Cluster, Result};
 use crate::counts::Stopwatch;
 use crate::goals::Goals;
-use crate::load::{self, Client, Samples, Workload};
-use crate::node::Order;
-use crate::rows::{in_slices, start_all};
-use crate::slices::THROUGHPUT;
+use crate::load::{Samples, Workload};
+use crate::node::{Order, State};
+use crate::rows::{in_slices, slice};
+use crate::slices::{SLICE, Slices, THROUGHPUT};
 use crate::table::{Row, Table};
+use crate::tenant_copy::Order::{Change, Connect, Fill, Insert, SignUp};
+use crate::tenant_copy::{BACKUP_FOLDER, backups};
 
-/// The pause between the inserts that show whether a node still works while it attaches.
-const INSERT_EVERY: Duration = Duration::from_millis(50);
-/// The work that follows the first commit of a database is over after this time, and its spare thread has ended.
-const SETTLES_WITHIN: Duration = Duration::from_secs(18);
+/// The pools of unused tenants are closed after this time, and their threads have ended.
+const SETTLES_WITHIN: Duration = Duration::from_secs(50);
+const IDLE_TIME: Duration = Duration::from_secs(10);
+const SIGN_UPS: u16 = 41;
+/// The connections of the spread inserts, and their databases.
+const SPREAD: u16 = 100;
+const POLL_EVERY: Duration = Duration::from_millis(50);
+const BACKUP_POLL_EVERY: Duration = Duration::from_secs(3);
+
+/// The goals for any number of databases.
+const LIMITS: [(&str, f64); 5] =
+    [("threads", 64.0), ("rss_mib", 200.0), ("idle_percent", 3.0), ("create_ms", 20.0), ("restart_seconds", 5.0)];
 
 pub async fn run(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(["databases", "system"]);
     for &count in &plan.databases {
-        // Each cluster runs alone here, because the idle work of another one would slow it down.
-        for system in plan.turns(&[Leader, Earlier]) {
-            let mut cluster = Cluster::start(plan, system).await?;
-            let mut row = add_databases(&mut cluster, count).await?;
-            sleep(SETTLES_WITHIN).await;
-            row.extend(idle_costs(&cluster, plan.run_time()).await?);
-            table.add(count.into(), system.name(), row);
-        }
-        if !plan.wants(Single) {
-            continue;
-        }
-        let mut clusters = start_all(plan, &[Single, Leader, Earlier], "").await?;
-        for (_, cluster) in clusters.iter_mut().filter(|(system, _)| *system != Single) {
-            add_databases(cluster, count).await?;
-        }
+        let mut cluster = Cluster::start(plan, Tenants).await?;
+        let mut row = fill(&mut cluster, count)?;
         sleep(SETTLES_WITHIN).await;
+        row.extend(idle_costs(&cluster, IDLE_TIME).await?);
+        row.push(("create_ms", median_sign_up(&mut cluster)?));
+        eprintln!("{row:?}");
+
+        let mut clusters = [(Tenants, cluster), (Single, Cluster::start(plan, Single).await?)];
         for &connections in &plan.connections {
             let slices = in_slices(plan, &mut clusters, connections, Workload::Insert)?;
             let load = format!("{count} databases, {connections} connections");
-            slices.print(&load, Single.name());
-            let figure = slices.ratio(THROUGHPUT, Leader.name(), Single.name());
-            goals.at_least(0.95, &format!("{load} / one database"), figure);
+            slices.print(&load, Tenants.name());
+            let figure = slices.ratio(THROUGHPUT, Tenants.name(), Single.name());
+            goals.at_least(0.95, &format!("{load} / a cluster with one database"), figure);
+        }
+        let [(_, mut cluster), single] = clusters;
+        drop(single);
+        spread(plan, &mut cluster, count, goals)?;
+        row.push(("new_terms", cluster.new_terms()? as f64));
+        row.push(("restart_seconds", restart(&mut cluster, count).await?));
+        eprintln!("{row:?}");
+        let (first_seconds, share) = second_backup(&mut cluster, count).await?;
+        row.extend([("first_backup_seconds", first_seconds), ("second_backup_percent", 100.0 * share)]);
+        table.add(count.into(), Tenants.name(), row);
+        for (column, goal) in LIMITS.into_iter().chain([("second_backup_percent", 1.0)]) {
+            let name = format!("{count} databases: {}", column.replace('_', " "));
+            goals.at_most(goal, &name, table.median(count.into(), Tenants.name(), column));
         }
     }
     table.print_medians();
-    for (count, column, goal) in
-        [(300, "attach_seconds", 3.0), (300, "errors", 0.0), (100, "idle_percent", 3.0), (300, "idle_percent", 9.0)]
-    {
-        let name = format!("{count} databases: {}", column.replace('_', " "));
-        goals.at_most(goal, &name, table.median(count, Leader.name(), column));
-    }
     Ok(())
 }
 
-/// All copies attach the databases at the same time. The time ends with the next commit of each copy.
-async fn add_databases(cluster: &mut Cluster, count: u16) -> Result<Row> {
+fn fill(cluster: &mut Cluster, count: u16) -> Result<Row> {
     let began = Instant::now();
-    let inserts = cluster.order(3, &Order::Attach(count))?.into_iter().fold(Samples::default(), Samples::merge);
-    let attach_seconds = began.elapsed().as_secs_f64();
-    if let Some(error) = &inserts.last_error {
-        eprintln!("{} inserts have failed, the last one with: {error}", inserts.errors);
-    }
-    let began = Instant::now();
-    cluster.order::<()>(1, &Order::FillAttached)?;
-    let fill_seconds = began.elapsed().as_secs_f64();
-    Ok(vec![
-        ("attach_seconds", attach_seconds),
-        ("longest_insert_ms", inserts.nanos.iter().max().map_or(0.0, |nanos| *nanos as f64 / 1e6)),
-        ("errors", inserts.errors as f64),
-        ("fill_seconds", fill_seconds),
-        ("new_terms", cluster.new_terms()? as f64),
-    ])
+    cluster.order::<()>(1, &Order::Tenants(Fill(count)))?;
+    Ok(vec![("fill_seconds", began.elapsed().as_secs_f64())])
 }
 
-/// The mean costs of one node.
+fn median_sign_up(cluster: &mut Cluster) -> Result<f64> {
+    let Samples { mut nanos, last_error, .. } = cluster.copies[0].order(&Order::Tenants(SignUp(SIGN_UPS)))?;
+    last_error.map_or(Ok(()), Err)?;
+    nanos.sort_unstable();
+    Ok(nanos[nanos.len() / 2] as f64 / 1e6)
+}
+
+/// Compares connections that each have their own database with as many on one database, in the same cluster.
+fn spread(plan: &Plan, cluster: &mut Cluster, count: u16, goals: &mut Goals) -> Result<()> {
+    let connections = SPREAD.min(count);
+    cluster.order::<()>(1, &Order::Connect { count: connections.into(), work: Workload::Insert })?;
+    cluster.order::<()>(1, &Order::Tenants(Connect(connections)))?;
+    let [spread, together] = ["spread", "on one database"];
+    let orders = [Order::Tenants(Insert(SLICE)), Order::Run { work: Workload::Insert, time: SLICE }];
+    let run = |place: usize| slice(cluster, |cluster| cluster.copies[0].order(&orders[place]));
+    let slices = Slices::measure(vec![spread.to_owned(), together.to_owned()], plan.slices, run)?;
+    let load = format!("{count} databases, inserts into {connections} of them");
+    slices.print(&load, spread);
+    goals.at_least(1.0, &format!("{load} / into one"), slices.ratio(THROUGHPUT, spread, together));
+    Ok(())
+}
+
+/// The seconds from the kill of a follower until it is ready, and has committed in the last tenant.
+async fn restart(cluster: &mut Cluster, count: u16) -> Result<f64> {
+    let began = Instant::now();
+    cluster.restart(Tenants, 2..3)?;
+    while !cluster.copies[2].order::<State>(&Order::Describe)?.is_healthy {
+        sleep(POLL_EVERY).await;
+    }
+    cluster.copies[2].order::<u64>(&Order::Tenants(Change(count - 1)))?;
+    Ok(began.elapsed().as_secs_f64())
+}
+
+/// Restarts all nodes with backups. Returns the seconds until the first backup is complete, and the share of its bytes
+/// that a backup uploads after a change of one tenant. Both sizes include the manifest.
+async fn second_backup(cluster: &mut Cluster, count: u16) -> Result<(f64, f64)> {
+    let folder = cluster.folder.join(BACKUP_FOLDER);
+    fs::create_dir(&folder)?;
+    let (target, began) = (backups(&folder)?, Instant::now());
+    cluster.restart(Tenants, 0..3)?;
+    let first = backup_from(&target, 0).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    let changed = cluster.copies[0].order(&Order::Tenants(Change(count / 2)))?;
+    let second = backup_from(&target, changed).await?;
+    let uploaded = |backup: Contents| {
+        Result::Ok((backup.sent_bytes + fs::metadata(folder.join("backups").join(backup.name))?.len()) as f64)
+    };
+    Ok((seconds, uploaded(second)? / uploaded(first)?))
+}
+
+/// Waits for the first backup that has this entry.
+async fn backup_from(target: &Backups, index: u64) -> Result<Contents> {
+    loop {
+        let all = target.list().await?.into_iter().filter_map(|backup| backup.contents.ok());
+        match all.filter(|backup| backup.index >= index).min_by_key(|backup| backup.index) {
+            Some(backup) => return Ok(backup),
+            None => sleep(BACKUP_POLL_EVERY).await,
+        }
+    }
+}
+
+/// The costs of the node that needs most.
 async fn idle_costs(cluster: &Cluster, time: Duration) -> Result<Row> {
     let nodes = cluster.process_ids();
-    let (stopwatch, began) = (Stopwatch::start(&nodes)?, Instant::now());
+    let stopwatches = nodes.iter().map(|node| Stopwatch::start(&[*node])).collect::<Result<Vec<_>>>()?;
+    let began = Instant::now();
     sleep(time).await;
     let elapsed = began.elapsed();
-    let percent = 100.0 * stopwatch.processor_time().div_duration_f64(elapsed);
-    let (mut kib, mut threads, mut descriptors) = (0.0, 0, 0);
+    let percent =
+        100.0 * stopwatches.iter().map(Stopwatch::processor_time).max().unwrap_or_default().div_duration_f64(elapsed);
+    let (mut kib, mut threads, mut descriptors) = (0.0_f64, 0, 0);
     for node in &nodes {
         let status = fs::read_to_string(format!("/proc/{node}/status"))?;
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next());
-        kib += resident.ok_or("the system does not say how much memory a process has")?.parse::<f64>()?;
-        threads += fs::read_dir(format!("/proc/{node}/task"))?.count();
-        descriptors += fs::read_dir(format!("/proc/{node}/fd"))?.count();
+        kib = kib.max(resident.ok_or("the system does not say how much memory a process has")?.parse()?);
+        threads = threads.max(fs::read_dir(format!("/proc/{node}/task"))?.count());
+        descriptors = descriptors.max(fs::read_dir(format!("/proc/{node}/fd"))?.count());
     }
-    let sums = [
+    Ok(vec![
         ("idle_percent", percent),
         ("rss_mib", kib / 1024.0),
         ("threads", threads as f64),
         ("descriptors", descriptors as f64),
-    ];
-    Ok(sums.map(|(column, sum)| (column, sum / nodes.len() as f64)).into())
-}
-
-/// Runs in each copy. Its clients insert into the first database meanwhile, and until they succeed once afterwards.
-pub async fn attach(
-    node: &slimcluster::Cluster,
-    count: u16,
-    attached: &mut Vec<DatabaseFile>,
-    clients: &mut Vec<Client>,
-) -> Result<Samples> {
-    let is_done = Cell::new(false);
-    let attach_all = async {
-        for number in 0..count {
-            attached.push(slimcluster_vfs::attach(node, &format!("tenant-{number}")).await?);
-        }
-        is_done.set(true);
-        Result::Ok(())
-    };
-    let insert = async {
-        let mut all = Samples::default();
-        loop {
-            let is_last = is_done.get();
-            let one = load::run(clients, None, Workload::Insert, Duration::ZERO).await;
-            let has_committed = one.errors == 0;
-            all = all.merge(one);
-            if is_last && has_committed {
-                return Ok(all);
-            }
-            sleep(INSERT_EVERY).await;
-        }
-    };
-    Ok(tokio::try_join!(attach_all, insert)?.1)
-}
-
-/// Runs in one copy. An empty database would cost less than a real one.
-pub async fn fill(databases: &[DatabaseFile]) -> Result<()> {
-    for database in databases {
-        let mut client = Client::connect(&database.url()).await?;
-        client.execute("CREATE TABLE notes AS SELECT randomblob(100000) AS body".to_owned()).await?;
-        client.close().await?;
-    }
-    Ok(())
+    ])
 }

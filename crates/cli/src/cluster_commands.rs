@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use crate::databases::{self, DatabaseCommand};
 use crate::keys::{self, KeyCommand};
 use crate::node::{Failure, Node, encode};
 use crate::queues::{self, QueueCommand};
@@ -54,6 +55,13 @@ pub enum ClusterCommand {
     Queues {
         #[command(subcommand)]
         command: Option<QueueCommand>,
+        #[command(flatten)]
+        request: RequestOptions,
+    },
+    /// Lists, creates, removes, exports and replaces the SQL databases of the cluster.
+    Databases {
+        #[command(subcommand)]
+        command: DatabaseCommand,
         #[command(flatten)]
         request: RequestOptions,
     },
@@ -173,6 +181,7 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
         ClusterCommand::Voters { target: None, request, .. } => show_views(&request, &|all| all[0].voters(all)),
         ClusterCommand::Locks(request) => keys::locks(&request.node, request.json),
         ClusterCommand::Queues { command, request } => queues::run(&request.node, command, request.json),
+        ClusterCommand::Databases { command, request } => databases::run(&request.node, command, request.json),
         ClusterCommand::Kv { command, request } => keys::run(&request.node, command, request.json),
         ClusterCommand::Voters { target: Some(target), request, .. } => change(
             &request,

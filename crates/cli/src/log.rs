@@ -55,7 +55,7 @@ fn read_and_print(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode
     };
     // `disk` keeps the directory locked while the databases are read.
     let result = slimcluster_wal::inspect(Arc::<StdDisk>::clone(&disk), &mut |seen| printer.seen(seen));
-    let states = result.as_ref().map_or(Ok(Vec::new()), verify_states);
+    let states = result.as_ref().map_or(Ok(Vec::new()), |inspection| verify_states(inspection, &disk));
     match &result {
         Ok(inspection) => printer.end(inspection, states.as_deref().ok()),
         Err(WalError::Damaged(damage @ Damage { file, offset, what, .. })) => {
@@ -101,9 +101,11 @@ struct VerifiedState {
     damage: Option<String>,
 }
 
-fn verify_states(inspection: &Inspection) -> Result<Vec<VerifiedState>, String> {
+fn verify_states(inspection: &Inspection, disk: &Arc<StdDisk>) -> Result<Vec<VerifiedState>, String> {
+    let mut found = inspection.states.clone()?;
+    crate::recover::excuse_removed(Arc::<StdDisk>::clone(disk), &mut found);
     let mut states = Vec::new();
-    for mut state in inspection.states.clone()? {
+    for mut state in found {
         // This reads the database's files, and updates `state.agreement`. It returns `None` for other state machines.
         let found = verify_database(&mut state, &std::env::temp_dir())?;
         let is_verified = found.is_some();

@@ -5,14 +5,14 @@
 //! the nodes know about their cluster), [`top`] (the same, live), [`keys`] (keys and locks), [`queues`], [`log`] (a
 //! data directory), [`key`] (the cluster's key and tokens), [`agent`] (a node with the HTTP API), [`etcd`] (its port
 //! for clients of etcd), [`dev`] (a local cluster), [`kubernetes`] (manifests), [`doctor`] (checks of a host),
-//! [`recover`] (a lost quorum, and backups), [`sql`] (the shell), [`values`] (parsers of
-//! options).
+//! [`recover`] (a lost quorum, and backups), [`sql`] (the shell), [`databases`], [`values`] (parsers of options).
 
 #![cfg_attr(not(windows), forbid(unsafe_code))]
 
 mod agent;
 mod cluster_commands;
 mod compare;
+mod databases;
 mod deployment;
 mod dev;
 mod doctor;

@@ -1,5 +1,7 @@
 //! Formats tables, numbers, sizes and durations for the terminal.
 
+use std::borrow::Borrow;
+
 /// A longer cell does not widen the other rows. `format!` panics at widths above 65,535.
 const PADDED_MAX: usize = 200;
 
@@ -19,6 +21,15 @@ pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [St
 /// One line of JSON.
 pub fn line(value: &serde_json::Value) -> Vec<u8> {
     format!("{value}\n").into_bytes()
+}
+
+/// The first names of a list that may have thousands.
+pub fn some_of(names: &[impl Borrow<str>]) -> String {
+    const SHOWN_MAX: usize = 20;
+    match names.split_at_checked(SHOWN_MAX) {
+        Some((shown, rest @ [_, ..])) => format!("{}, and {} more", shown.join(", "), number(rest.len() as u64)),
+        _ => names.join(", "),
+    }
 }
 
 pub fn mebibytes(bytes: u64) -> String {

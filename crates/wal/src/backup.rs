@@ -233,8 +233,13 @@ impl Backup {
         self.read_pieces(|part, piece| match part {
             Part::Snapshot(number) => Ok(snapshots.write(baseline.last.index, number, piece)?),
             Part::Image { name, offset } => {
-                let written = machines.get_mut(name).map_or(Ok(()), |(incoming, ..)| incoming.write(offset, piece));
-                written.map_err(|error| image_error(name, error))
+                let Some((incoming, _, bytes)) = machines.get_mut(name) else { return Ok(()) };
+                incoming.write(offset, piece).map_err(|error| image_error(name, error))?;
+                // Thousands of images must not stay open together.
+                if offset + piece.len() as u64 == *bytes {
+                    incoming.close();
+                }
+                Ok(())
             }
         })?;
         for (name, (mut incoming, files, bytes)) in machines {

@@ -83,6 +83,9 @@
 //! * **Version 9** begins with a machine entry whose field 4 has the value 9. The built-in state machine may then have
 //!   the command `Compact`, which forgets the history of the keys. A build shows that it reads version 9 by announcing
 //!   that command.
+//! * **Version 10** begins with a machine entry whose field 4 has the value 10. The commands of the machine
+//!   `slimcluster/databases` then create and remove databases, which fields 8 to 10 of a snapshot's head list. A build
+//!   shows that it reads version 10 by listing `MARK_CATALOG` among the codec ids of the built-in state machine.
 //!
 //! Versions are recorded in these places:
 //!

@@ -254,6 +254,11 @@ impl IncomingFile {
         IncomingFile { similar: path.and_then(|path| File::open(path).ok()), ..self }
     }
 
+    /// The next call opens the file again.
+    pub(crate) fn close(&mut self) {
+        self.file = None;
+    }
+
     /// Deletes the part that has arrived.
     pub fn discard(&mut self) {
         self.file = None;

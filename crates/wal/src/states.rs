@@ -174,6 +174,15 @@ impl StateOnDisk {
         };
     }
 
+    /// The log removes the machine after the snapshot. So the snapshot needs none of its files, and the log has all
+    /// commands of a later machine with this name.
+    pub fn on_removed_by_log(&mut self) {
+        self.needed = LogId::default();
+        if let Agreement::Flawed(_) = self.agreement {
+            self.agreement = Agreement::Rebuildable;
+        }
+    }
+
     /// Prepares the state for a log that ends with `last`, and continues in `term`. A rebuildable state is moved aside.
     /// For any other, the label records which entries are lost, so that the node refuses a state that includes one.
     pub(crate) fn prepare(&self, last: LogId, term: Term) -> Result<(), DiskError> {

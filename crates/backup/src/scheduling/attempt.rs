@@ -28,7 +28,8 @@ use crate::thread::blocking;
 const PIECES_PER_CHUNK: usize = 8;
 /// The capacity of a chunk's buffer, with room for the framing of each piece.
 const CHUNK_BYTES: usize = PIECES_PER_CHUNK * (PIECE_BYTES + 1_024);
-/// At full speed, a backup takes cores and disk from the log. So it pauses after each chunk while the cluster is busy.
+/// At full speed, a backup takes cores and disk from the log. So it pauses after each whole chunk while the cluster
+/// is busy, and in proportion after the small chunk of a small database.
 const PAUSE: Duration = Duration::from_millis(25);
 /// The cluster counts as busy for this long after a commit. The time is short, so that lock renewals alone hardly slow
 /// a backup down.
@@ -178,7 +179,7 @@ fn throttled(chunks: Section, cluster: &Cluster) -> Section {
         }
         async move {
             if Instant::now() < busy_until {
-                sleep(PAUSE).await;
+                sleep(PAUSE.mul_f64(chunk.as_ref().map_or(0, Vec::len) as f64 / CHUNK_BYTES as f64)).await;
             }
             chunk
         }

@@ -27,6 +27,7 @@ use clap::Args;
 use serde::de::IgnoredAny;
 use slimcluster_backup::Restore;
 use slimcluster_core::Index;
+use slimcluster_core::LogId;
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_pages::{
     Command, Entry, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, VARIANT, bytes_in_image, old_bytes_in_image,
@@ -37,9 +38,10 @@ use slimcluster_wal::fsync::sync_all;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
 use tempfile::NamedTempFile;
 
-use super::replay::for_each_command;
+use super::replay::{Life, for_each_command, lives};
 use super::targets::{self, RestorePoint};
 use super::{cannot, error_text, folder_of, progress, scratch};
+use crate::text::some_of;
 use crate::values;
 
 const OTHER_SOURCE_REMEDY: &str = "Name the directory of another node, or a backup";
@@ -63,20 +65,7 @@ pub fn extract(
     ExtractOptions { backup: ref source, ref machine, ref file, point }: ExtractOptions,
 ) -> Result<String, String> {
     let write_error = |error| cannot("write", file, error);
-    if file.exists() {
-        return Err(format!("cannot write {}: File exists; choose another name", file.display()));
-    }
-    // SQLite would apply these files of an earlier database to the new one.
-    for suffix in ["-wal", "-journal"] {
-        let other = PathBuf::from(OsString::from_iter([file.as_os_str(), suffix.as_ref()]));
-        if other.metadata().is_ok_and(|other| other.len() > 0) {
-            return Err(format!(
-                "{} exists, and SQLite would corrupt the new file with it: choose another name",
-                other.display()
-            ));
-        }
-    }
-    let mut new = scratch::file_beside(file).map_err(write_error)?;
+    let mut new = new_database_file(file)?;
     let (last, note) = if point.is_given() || is_target(source) {
         let scratch = scratch::folder_beside(file).map_err(write_error)?;
         // `force` skips the wait for the original cluster's heartbeat, because no node will ever start on this copy.
@@ -91,9 +80,32 @@ pub fn extract(
     } else {
         (from_backup(source, machine, &mut new)?, String::new())
     };
-    new.persist_noclobber(file).map_err(|error| write_error(error.error))?;
-    open_for_sync(folder_of(file)).and_then(|folder| sync_all(&folder)).map_err(write_error)?;
+    keep_database_file(new, file)?;
     Ok(format!("{} holds the state of {machine:?} after entry {last}\n{note}", file.display()))
+}
+
+/// A temporary file that becomes the SQLite file `file`, which must not exist.
+pub fn new_database_file(file: &Path) -> Result<NamedTempFile, String> {
+    if file.exists() {
+        return Err(format!("cannot write {}: File exists; choose another name", file.display()));
+    }
+    // SQLite would apply these files of an earlier database to the new one.
+    for suffix in ["-wal", "-journal"] {
+        let other = PathBuf::from(OsString::from_iter([file.as_os_str(), suffix.as_ref()]));
+        if other.metadata().is_ok_and(|other| other.len() > 0) {
+            return Err(format!(
+                "{} exists, and SQLite would corrupt the new file with it: choose another name",
+                other.display()
+            ));
+        }
+    }
+    scratch::file_beside(file).map_err(|error| cannot("write", file, error))
+}
+
+/// Gives a synced file of [`new_database_file`] its name.
+pub fn keep_database_file(new: NamedTempFile, file: &Path) -> Result<(), String> {
+    let kept = new.persist_noclobber(file).map_err(|error| error.error);
+    kept.and_then(|_| sync_all(&open_for_sync(folder_of(file))?)).map_err(|error| cannot("write", file, error))
 }
 
 /// Whether the path is a backup target. A data directory may have a folder named `backups` too, but also has an
@@ -132,14 +144,23 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
     let history = open(directory)?;
     let states = history.states.as_ref()?;
     let names: Vec<&str> = states.iter().map(|state| state.name.as_str()).collect();
+    let Life { begins_after, is_listed } = lives(&history, &[machine])?[0];
+    if !is_listed && begins_after != LogId::default() {
+        let remedy = "extract it from a backup, at a time before the removal";
+        return Err(format!("{machine:?} was removed by entry {}: {remedy}", begins_after.index));
+    }
     let position = position_of(machine, &names, source);
     let scratch = scratch::folder_beside(new).map_err(write_error)?;
     // If the database's files are ahead of the log, there is nothing to replay.
     let (database_files, is_ahead) = match position {
-        Ok(at) => replay_base(states[at].clone(), history.last, scratch.path())?,
-        // A database that is younger than the backup has no files.
-        Err(_) => (None, false),
+        Ok(at) if begins_after <= history.baseline.last => {
+            replay_base(states[at].clone(), history.last, scratch.path())?
+        }
+        // The log has all commands of a database that is younger than the snapshot.
+        _ => (None, false),
     };
+    // Files from before the creation are those of a removed database with this name.
+    let database_files = database_files.filter(|files| files.last >= begins_after);
     // Make a plain SQLite file in the scratch folder, on which the log's later commands can be applied.
     let mut copy = PlainCopy::new(
         StdFolder::open(scratch.path()).map_err(error_text)?,
@@ -163,8 +184,8 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
                 Err(format!("it is an SQL statement from before this database was converted. {OTHER_SOURCE_REMEDY}"))
             }
         };
-        let replayed = for_each_command(&history, machine, stored, apply);
-        if !has_pages {
+        let replayed = for_each_command(&history, machine, stored.max(begins_after.index), apply);
+        if !has_pages && !is_listed {
             // Neither files nor commands were found, so report an unknown name first.
             position?;
         }
@@ -236,7 +257,7 @@ fn replay_base(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Op
 
 fn position_of(machine: &str, names: &[&str], source: &Path) -> Result<usize, String> {
     names.iter().position(|name| *name == machine).ok_or_else(|| {
-        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let names = if names.is_empty() { "none".to_owned() } else { some_of(names) };
         format!("{} has no state machine on disk that is named {machine:?}; it has {names}", source.display())
     })
 }

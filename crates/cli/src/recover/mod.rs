@@ -30,7 +30,9 @@ use tempfile::NamedTempFile;
 
 use crate::progress::progress;
 pub use backups::{BackupOptions, RestoreOptions, backup, restore};
-pub use extraction::{ExtractOptions, extract};
+pub use extraction::{ExtractOptions, extract, keep_database_file, new_database_file};
+pub use replay::excuse_removed;
+
 pub use survivors::{recover, verify_database};
 
 /// Follows a line that names the recovered or restored data directory.

@@ -161,6 +161,7 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
     let last = log.last();
     let configuration = log.configuration_at(log.last().index).clone();
     let mut states = states?;
+    super::excuse_removed(Arc::clone(&disk), &mut states);
     // A dry run leaves the directory alone, which may be read-only.
     let scratch = if is_dry_run { std::env::temp_dir() } else { directory.to_owned() };
     // This updates each state's `agreement` with the log. The other results do not matter here.

@@ -103,7 +103,7 @@ impl Source {
             Content::Database { table: None } => {
                 let hint =
                     |it: Failure| Failure { reason: it.reason + ". To import one table instead, add --table", ..it };
-                remote.fill(file()?)?.check().map_err(hint)?;
+                remote.upload("fill", file()?)?.check().map_err(hint)?;
                 return Ok("the database has the content of the file".to_owned());
             }
             Content::Csv { .. } => csv_file::add(&mut request, remote, self, &[])?,
@@ -113,6 +113,21 @@ impl Source {
         let committed_rows = remote.run("import", &request, &mut |_| Ok(()))?.check()?.kept;
         Ok(format!("rows imported: {}", describe(committed_rows)))
     }
+}
+
+/// Opens a SQLite file that has all data of its database.
+pub fn open_database_file(path: &Path) -> Result<File, String> {
+    let open = || {
+        let mut start = Vec::new();
+        File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+        Ok((start == MAGIC, path.canonicalize()?, File::open(path)?))
+    };
+    let checked = match open().map_err(|error: std::io::Error| error.to_string()) {
+        Ok((true, real, file)) => check_no_journal(&real).map(|()| file),
+        Ok(_) => Err("this is no SQLite database: write one with `slimcluster extract`".to_owned()),
+        Err(reason) => Err(reason),
+    };
+    checked.map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
 fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, String> {

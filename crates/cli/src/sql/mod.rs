@@ -17,4 +17,6 @@ mod script;
 mod shell;
 mod transactions;
 
+pub use import::open_database_file;
 pub use input::{Options, run};
+pub use remote::Remote;

@@ -16,9 +16,10 @@ use ureq::AsSendBody;
 
 use super::request::Request;
 use super::script::Sql;
-use crate::node::{Failure, Node, encode};
+use crate::databases;
+use crate::node::{Failure, Node};
 use crate::progress::follow;
-use crate::text::{line, mebibytes, printable};
+use crate::text::{line, mebibytes, printable, some_of};
 use crate::view::ClusterView;
 
 /// How often a request is repeated to find the node that has the shell's connection. Behind a load balancer, only some
@@ -117,14 +118,20 @@ impl Remote {
     /// anything.
     pub fn open(node: Node, database: Option<String>, may_write: bool, holds_writers: bool) -> Result<Remote, Failure> {
         // The node's status lists its databases in one of its tables.
-        let known = ClusterView::fetch(&node)?.tables.databases();
+        let mut known = ClusterView::fetch(&node)?.tables.databases();
+        // That table has at most 100 rows. A node of release 0.1.8 shows all, and has no other list.
+        if database.as_ref().is_none_or(|name| !known.contains(name))
+            && let Ok(all) = databases::list(&node)
+        {
+            known = all.into_iter().map(|database| database.name).collect();
+        }
         let database = match (database, &known[..]) {
             (_, []) => return Err(format!("{} has no database", node.url()).into()),
             (None, [only]) => only.clone(),
             (Some(name), _) if known.contains(&name) => name,
             (given, _) => {
                 let problem = given.map(|name| format!("{name:?} is no database: ")).unwrap_or_default();
-                return Err(printable(&format!("{problem}first name one of {}", known.join(", "))).into());
+                return Err(printable(&format!("{problem}first name one of {}", some_of(&known))).into());
             }
         };
         let remote = Remote {
@@ -196,8 +203,8 @@ impl Remote {
         Err(CONNECTION_LOST.to_owned().into())
     }
 
-    /// Loads a SQLite file into the empty database, and shows the progress.
-    pub fn fill(&self, file: File) -> Result<Outcome, Failure> {
+    /// Uploads a SQLite file for the action `fill` or `replace`, and shows the progress.
+    pub fn upload(&self, action: &str, file: File) -> Result<Outcome, Failure> {
         let bytes = file.metadata().map_err(|error| error.to_string())?.len();
         if let Some(reason) = self.obstacle("check-import", &bytes.to_string()) {
             return Err(format!("the file has {bytes} bytes, and is not imported: {reason}").into());
@@ -208,7 +215,7 @@ impl Remote {
             Ok(sent) if sent < bytes => format!("uploaded {} of {}\n", mebibytes(sent), mebibytes(bytes)),
             _ => ClusterView::fetch_long_work(&node),
         });
-        self.send("fill", &*file, &mut |_| Ok(()))
+        self.send(action, &*file, &mut |_| Ok(()))
     }
 
     /// Asks why some work would not fit. That only saves time, because the commit checks again. So the work goes ahead
@@ -232,8 +239,7 @@ impl Remote {
             let caveat = if writes { "; the change may have been applied" } else { "" };
             Failure { reason: format!("{why}{caveat}"), is_unknown: writes }
         };
-        let path = format!("/admin/slimcluster/database/{action}?name={}", encode(&self.database));
-        let answer = self.node.upload(&path, body, writes)?;
+        let answer = self.node.upload(&databases::path(action, &self.database), body, writes)?;
         for line in BufReader::new(answer.into_reader()).lines().map_while(Result::ok) {
             match serde_json::from_str(&line) {
                 // A line that is not a part of the results must be the outcome.

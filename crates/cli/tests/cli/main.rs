@@ -37,6 +37,7 @@ mod shop;
 mod single;
 mod statements;
 mod states;
+mod tenants;
 mod terminal;
 
 use std::path::Path;

@@ -5,6 +5,7 @@ mod database;
 mod driver;
 #[cfg(feature = "database")]
 mod schedules;
+mod tenants;
 
 use std::time::Duration;
 

@@ -2,8 +2,9 @@
 //! so that old journals can be deleted.
 //!
 //! A checkpoint begins when 16 MiB of blocks have changed, when the journal reaches 64 MiB, after a large transaction,
-//! after 5 s without a command, at the start after a crash, and at a graceful shutdown. It runs in small steps, so that commands and
-//! readers go on. The node records those commands in a new journal. A step that meets a full disk can be repeated.
+//! after 5 s without a command, at the start after a crash, and at a graceful shutdown. It runs in small steps, so that
+//! commands and readers go on. The node records those commands in a new journal. A step that meets a full disk can be
+//! repeated.
 //!
 //! A checkpoint has four phases, and each of the first three ends with an fsync:
 //!

@@ -80,8 +80,8 @@
 //! the behaviour of a normal build.
 //!
 //! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `cache`, `spill`, `store`, `draft`,
-//! `journal`, `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`, `open_files`. Only tools use `stopped` and
-//! `plain_copy`.
+//! `journal`, `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`, `open_files`. Only tools use
+//! `stopped` and `plain_copy`.
 
 mod block_file;
 mod cache;

@@ -264,8 +264,8 @@ impl Store {
 }
 
 impl OpenStore {
-    /// Loads the files. Unless they are clean, it begins a checkpoint, because a start must not append to an old journal
-    /// or manifest.
+    /// Loads the files. Unless they are clean, it begins a checkpoint, because a start must not append to an old
+    /// journal or manifest.
     fn new(pages: &Pages, folder: &Arc<dyn Folder>) -> Result<Self, DiskError> {
         let mut names = folder.list()?;
         if !names.iter().any(|name| name == MANIFEST) {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::{Action, ActionAnswer};
@@ -41,16 +42,14 @@ type Row = (String, Vec<u64>);
 /// The future of the answer to an action.
 type Answering = Pin<Box<dyn Future<Output = Result<ActionAnswer>> + Send>>;
 
-type RowTest = Box<dyn Fn(&str) -> bool + Send + Sync>;
-
 /// A registered table, with the callbacks that supply its rows and handle its actions.
 struct Source {
     table: Table,
     rows: Box<dyn Fn() -> Vec<Row> + Send + Sync>,
     actions: OnceLock<Box<dyn Fn(Action) -> Answering + Send + Sync>>,
     read_only_actions: OnceLock<&'static [&'static str]>,
-    /// Says whether a row exists, for a table that shows only some of them.
-    has_row: OnceLock<RowTest>,
+    /// The table shows only some of its rows, so its handler gets the actions for all names.
+    has_hidden_rows: AtomicBool,
 }
 
 /// All registered tables of a node.
@@ -108,7 +107,7 @@ impl Cluster {
             rows: Box::new(rows),
             actions: OnceLock::new(),
             read_only_actions: OnceLock::new(),
-            has_row: OnceLock::new(),
+            has_hidden_rows: false.into(),
         });
         self.sources().push(Arc::clone(&source));
         ShownTable { cluster: self.unowned(), source }
@@ -134,9 +133,9 @@ impl Cluster {
     #[cfg(feature = "http")]
     pub(crate) fn act(&self, table: &str, action: Action) -> Option<Answering> {
         let sources = self.sources().clone();
-        let has_row = |source: &Source| match source.has_row.get() {
-            Some(has_row) => has_row(&action.row),
-            None => (source.rows)().iter().any(|(name, _)| *name == action.row),
+        let has_row = |source: &Source| {
+            source.has_hidden_rows.load(Ordering::Relaxed)
+                || (source.rows)().iter().any(|(name, _)| *name == action.row)
         };
         let mut fitting = sources.iter().filter(|source| source.table.name == table && has_row(source));
         let handler = fitting.find_map(|source| source.actions.get())?;
@@ -179,9 +178,9 @@ impl ShownTable {
     }
 }
 
-/// Lets the actions of a table also reach the rows that it does not show. `has_row` knows all rows.
-pub fn with_hidden_rows(table: ShownTable, has_row: impl Fn(&str) -> bool + Send + Sync + 'static) -> ShownTable {
-    table.source.has_row.get_or_init(|| Box::new(has_row));
+/// Lets the actions of a table also reach the rows that it does not show. The handler refuses an unknown name.
+pub fn with_hidden_rows(table: ShownTable) -> ShownTable {
+    table.source.has_hidden_rows.store(true, Ordering::Relaxed);
     table
 }
 

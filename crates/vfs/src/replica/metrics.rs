@@ -15,12 +15,12 @@ use tokio::time::sleep;
 
 use super::Node;
 use super::{Replica, RewriteKind};
-use crate::Error;
+
 use crate::Failure;
 use crate::base::lock;
 use crate::ffi::{DIRECT_VFS, Handle};
 use crate::session::DirectFile;
-use crate::shell::{self, Shells};
+use crate::shell;
 
 /// The interval between reads of the last migration's number. Each read parses the schema.
 const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
@@ -67,19 +67,14 @@ impl TransactionStart {
     }
 }
 
-/// Registers the metrics of a node's databases, and the actions behind `slimcluster sql`.
+/// Registers the metrics of a node's databases, and the actions behind `slimcluster sql` and `databases`.
 pub(super) fn show(node: &Arc<Node>) -> ShownTable {
-    let [of_rows, of_names, of_actions] = [node; 3].map(Arc::clone);
+    let [of_rows, of_actions] = [node; 2].map(Arc::clone);
     let rows = move || of_rows.shown().iter().map(|replica| (replica.name().to_owned(), row(replica))).collect();
-    let shown = with_hidden_rows(node.cluster.show_table(table(), rows), move |name| of_names.find(name).is_some());
-    shown.with_read_only_actions(&["read"]).with_actions(move |action| {
-        let replica = of_actions.find(&action.row).ok_or_else(|| Error::NotFound { name: action.row.clone() });
-        async move { shell::answer(shells_of(&replica?), action).await }
-    })
-}
-
-fn shells_of(replica: &Arc<Replica>) -> Arc<Shells> {
-    Arc::clone(lock(&replica.shells).get_or_insert_with(|| Shells::new(Arc::clone(replica))))
+    let shown = with_hidden_rows(node.cluster.show_table(table(), rows));
+    shown
+        .with_read_only_actions(shell::READ_ONLY)
+        .with_actions(move |action| shell::act(Arc::clone(&of_actions), action))
 }
 
 fn table() -> Table {

@@ -9,9 +9,9 @@
 //! The *store* of that crate has the files of the database. A node *catches up* by applying the log as far as a read
 //! requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
 //!
-//! Reading order: `node`, `replica`, `machine`, `log`, `signals`, `tasks`, `standing`, `sender`, `background` (their thread),
-//! `requests` (the program's requests, whose statements save round trips), `outages` (the failures that
-//! a request must not hide), `registry`, `changes`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
+//! Reading order: `node`, `replica`, `machine`, `log`, `signals`, `tasks`, `standing`, `sender`, `background` (their
+//! thread), `requests` (the program's requests, whose statements save round trips), `outages` (the failures that a
+//! request must not hide), `registry`, `changes`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;
 mod changes;

@@ -59,7 +59,7 @@ pub(crate) struct Replica {
     /// The `Tenants` that have migrated this database, and its epoch at that time.
     pub migrated: tokio::sync::Mutex<Option<(u64, u64)>>,
     /// Set at the first request of `slimcluster sql`.
-    pub(super) shells: Mutex<Option<Arc<Shells>>>,
+    pub shells: Mutex<Option<Arc<Shells>>>,
     /// The program has a layer that brings its writes to the leader.
     pub are_writes_forwarded: watch::Sender<bool>,
     /// Counts the statements that have failed in an outage of the cluster.

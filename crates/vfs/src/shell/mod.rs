@@ -1,14 +1,17 @@
-//! The server side of `slimcluster sql`. The CLI (the *shell*) sends each request as an *action*: an HTTP call on the
-//! database's row in the metrics.
+//! The server side of `slimcluster sql` and `slimcluster databases`. The CLI (the *shell*) sends each request as an
+//! *action*: an HTTP call on the database's row in the metrics.
 //!
 //! | Action | Body | Answer |
 //! |---|---|---|
 //! | `read`, `write` | lines of `{"sql": .., "params": [..], "line": N}` | for each: `{"columns": [..]}` and rows |
 //! | `import` | the same. A line without `sql` repeats the last statement | no rows |
-//! | `fill` | a SQLite file | no rows |
+//! | `fill`, `replace` | a SQLite file | no rows |
 //! | `table` | a line of `{"table": .., "into": ..}`, and a SQLite file | the number of rows that differ |
 //! | `check-import` | the size of a SQLite file | an error if `fill` cannot fit |
 //! | `check-vacuum` | nothing | an error if `VACUUM` may not fit |
+//! | `list`, with any name | nothing | only a line with a list of `{"name": .., "bytes": N}` |
+//! | `create`, `remove` | nothing | only `{"created": NAME}` or `{"removed": NAME}` |
+//! | `export` | nothing | only a line `{"bytes": N}`, and then a SQLite file |
 //!
 //! The statements may follow a line `{"shell": ..}`, with the fields of `steps::RequestOptions`. The last line of an
 //! answer has those of `tally::Tally`, and perhaps `"error"` and `"unknown"`.
@@ -16,10 +19,12 @@
 //! A request runs only once its body is complete, and leaves no transaction open. So the write lock is never held while
 //! a person types or an upload arrives.
 //!
-//! Reading order: `request`, `steps` (its lines), `connections` (between requests), `script` (all statements), `runner`
-//! (one of them), `tally` (counts rows), `output`, `memory_budget`, `error`, `table`, `reused_keys`.
+//! Reading order: `databases`, `request`, `steps` (its lines), `connections` (between requests), `script` (all
+//! statements), `runner` (one of them), `tally` (counts rows), `output`, `memory_budget`, `error`, `table`,
+//! `reused_keys`.
 
 mod connections;
+mod databases;
 mod error;
 mod memory_budget;
 mod output;
@@ -32,4 +37,4 @@ mod table;
 mod tally;
 
 pub(crate) use connections::Shells;
-pub(crate) use request::answer;
+pub(crate) use databases::{READ_ONLY, act};

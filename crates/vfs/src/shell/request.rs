@@ -60,20 +60,22 @@ enum Upload {
     Script(Mode, Journal),
     /// A SQLite file that fills the empty database.
     File(UploadedFile),
+    /// A SQLite file that replaces the content of the database.
+    Replacement(UploadedFile),
     /// The first line of the body, which names tables to restore, and the SQLite file that has them.
     Table(Vec<u8>, UploadedFile),
 }
 
 /// Handles one request. `action` is the HTTP call, with its name and its body.
-pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
+pub(super) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
     let replica = Arc::clone(&shells.replica);
     let refused = |status, reason: String| ExtensionError::not_applied(status, reason);
     let mode = match action.name.as_str() {
         "read" => Some(Mode::Read),
         "write" => Some(Mode::Write),
         "import" => Some(Mode::Import),
-        // These two upload a SQLite file instead of statements.
-        "fill" | "table" => None,
+        // These upload a SQLite file instead of statements.
+        "fill" | "replace" | "table" => None,
         "check-import" | "check-vacuum" => return check(replica, action).await,
         other => {
             return Err(refused(400, format!("{other:?} is unknown: give read, write, import, fill or table")).into());
@@ -179,6 +181,7 @@ fn run(
             tally.kept.direct = tally.kept.direct.saturating_sub(wanted.sequences);
         }
         Upload::File(file) => fill(replica, &file.path)?,
+        Upload::Replacement(file) => replace(replica, &file.path)?,
     }
     Ok(true)
 }
@@ -200,6 +203,7 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
     let mut upload = match mode {
         Some(mode) => Upload::Script(mode, Journal::new(Arc::clone(replica))),
         None if action.name == "table" => Upload::Table(Vec::new(), UploadedFile::new(replica)?),
+        None if action.name == "replace" => Upload::Replacement(UploadedFile::new(replica)?),
         None => Upload::File(UploadedFile::new(replica)?),
     };
     // The file of a `table` request is an earlier version of the whole database, so it may be larger by that size.
@@ -210,7 +214,7 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
         match &mut upload {
             _ if bytes > bytes_max => return Err(PageError::TooLarge(bytes_max).into()),
             Upload::Script(_, script) => script.write(bytes, &piece)?,
-            Upload::File(file) => file.append(&piece)?,
+            Upload::File(file) | Upload::Replacement(file) => file.append(&piece)?,
             Upload::Table(head, file) => {
                 let mut rest = &piece[..];
                 // The bytes up to the first newline go to `head`, and all later ones to the file.
@@ -234,10 +238,25 @@ fn fill(replica: &Replica, file: &Path) -> Result<(), ShellError> {
             Ok(true) => Ok(()),
             // `false` means that an earlier import has filled the database.
             Ok(false) => Err((Error::NotEmpty.to_string(), false)),
-            Err(error) => Err((error.to_string(), matches!(error, Error::Failed(it) if it.cause() == Cause::Unknown))),
+            Err(error) => Err(reason_of(error)),
         },
     };
-    // The path of the temporary file means nothing to the operator.
-    let path = file.to_string_lossy();
-    filled.map_err(|(reason, is_unknown)| ShellError { reason: reason.replace(&*path, "the file"), is_unknown })
+    filled.map_err(|reason| without_path(file, reason))
+}
+
+fn replace(replica: &Replica, file: &Path) -> Result<(), ShellError> {
+    transfer::replace(replica, file).map_err(|error| without_path(file, reason_of(error)))?;
+    let node = replica.cluster().node_name();
+    log!(INFO, node, database = replica.name(), "an operator has replaced the content of the database");
+    Ok(())
+}
+
+/// The reason, and whether the outcome is unknown.
+fn reason_of(error: Error) -> (String, bool) {
+    (error.to_string(), matches!(error, Error::Failed(it) if it.cause() == Cause::Unknown))
+}
+
+/// The path of the temporary file means nothing to the operator.
+fn without_path(file: &Path, (reason, is_unknown): (String, bool)) -> ShellError {
+    ShellError { reason: reason.replace(&*file.to_string_lossy(), "the file"), is_unknown }
 }

@@ -1,7 +1,7 @@
 //! Replaces the content of a database by that of a SQLite file, in one transaction. All functions block.
 //!
-//! The outbox belongs to the present: its rows are jobs that have not reached their queue, and the rows in the file have
-//! probably run. So a copy of the file gets the database's own outbox, while the write lock keeps that unchanged.
+//! The outbox belongs to the present: its rows are jobs that have not reached their queue, and the rows in the file
+//! have probably run. So a copy of the file gets the database's own outbox, while the write lock keeps that unchanged.
 
 use std::ffi::CString;
 use std::path::Path;

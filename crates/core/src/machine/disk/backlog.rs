@@ -292,6 +292,11 @@ impl Backlog {
         state.bytes >= state.bytes_max && state.may_use_log()
     }
 
+    /// The last entry that has created or removed a machine with this name. Earlier commands are another machine's.
+    pub fn begins_after(&self) -> LogId {
+        self.lock().begins_after
+    }
+
     /// Takes all commands, for a tool that replays a log without a replica.
     pub fn drain(&self) -> Vec<(Index, Box<[u8]>)> {
         let mut state = self.lock();

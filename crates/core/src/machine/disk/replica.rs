@@ -1,4 +1,5 @@
-//! The apply loop of one on-disk state machine. It runs off the event loop, and takes its commands from the [`Backlog`].
+//! The apply loop of one on-disk state machine. It runs off the event loop, and takes its commands from the
+//! [`Backlog`].
 //!
 //! Each [`Replica::step`] does one piece of work, the first of these that is due:
 //!

@@ -132,13 +132,13 @@ fn an_entry_or_a_snapshot_of_a_later_format_halts_with_both_versions() {
     work_off(&mut host, &log.runs);
     let mut state = serialised(&host).unwrap().to_vec();
     assert_eq!(state[4..6], [0x08, 1], "a cluster that 0.1.0 did not begin keeps version 1");
-    state[5] = 10;
+    state[5] = 11;
 
-    log.announce_numbers(Some(10));
+    log.announce_numbers(Some(11));
     host.apply(log.runs);
     let Some(Waiting::Halted(reason)) = host.step(ALL).unwrap().waiting else { panic!("the entry is applied") };
     for reason in [reason, restore(&mut host, &store, Index(2), &state).unwrap_err().to_string()] {
-        assert!(reason.contains("format version 10, and this build reads versions up to 9: start"), "{reason}");
+        assert!(reason.contains("format version 11, and this build reads versions up to 10: start"), "{reason}");
     }
 }
 

@@ -4,8 +4,8 @@
 //! * `apply_thread` runs the state machines, and writes their snapshots. `snapshot_jobs` verifies those, while
 //!   `check_memory` finds room for that.
 //! * `disks` is the registry of on-disk state machines. Each has a `disk_runner` on the threads of a `pool`, and
-//!   its callers wait in `disk_answers`. `batching` lets its commands accumulate while no caller waits. `returned_folder` asks for a
-//!   restart when its vanished files are back.
+//!   its callers wait in `disk_answers`. `batching` lets its commands accumulate while no caller waits.
+//!   `returned_folder` asks for a restart when its vanished files are back.
 //! * `traced` gives each command a tracing span. After each change, it uses `wakers` to wake the waiting callers.
 
 mod apply_thread;

@@ -1,7 +1,8 @@
 //! A bounded set of threads that take turns with many jobs, such as the replicas of thousands of databases.
 //!
 //! A job runs on one thread at a time, and says after each turn when it wants the next one. A job that hangs keeps its
-//! thread, so the others go on while fewer jobs hang than the pool has threads. A pool never has more threads than jobs.
+//! thread, so the others go on while fewer jobs hang than the pool has threads. A pool never has more threads than
+//! jobs.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;

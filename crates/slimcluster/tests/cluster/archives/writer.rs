@@ -9,7 +9,12 @@ mod shop;
 
 use std::path::PathBuf;
 
+use slimcluster::internal::{Catalog, ListableMachine};
 use slimcluster::{MemoryNetwork, Serialization};
+
+impl ListableMachine for notes::Notes {
+    fn close_for_removal(&mut self) {}
+}
 
 #[tokio::main]
 async fn main() {
@@ -69,6 +74,11 @@ async fn main() {
         }
     }
     save("devices.json", &all[0].read(serde_json::to_vec).await.unwrap().unwrap());
+
+    // The archives of `slimcluster-vfs` have a catalog with databases.
+    let attach =
+        |(cluster, _): &(_, _)| Catalog::attach::<notes::Notes>(cluster, "no machine has this engine").unwrap();
+    nodes.iter().map(attach).collect::<Vec<_>>()[0].bring_into_force().await.unwrap();
 
     // The backup gets a history again, with the changes of a key that no longer exists.
     let kv = nodes[0].0.kv();
