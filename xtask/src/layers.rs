@@ -76,6 +76,7 @@ const VFS: Layers = Layers {
         ("replica/metrics.rs", "session", "the number of the last migration is read through a direct file"),
         ("replica/metrics.rs", "ffi", "the number of the last migration is read with SQL"),
         ("replica/rewrite.rs", "session", "SQLite's header has the size that a `VACUUM` will write"),
+        ("handle/sqlx.rs", "direct", "the macro expands in the program, so it names the public path of its hooks"),
         ("session/same_schema.rs", "ffi", "the schema is read with SQL"),
     ],
     aliases: &[],

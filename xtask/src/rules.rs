@@ -162,10 +162,13 @@ const HIDDEN: &[(&str, &str, &[&str])] = &[
     ("crates/options/src/lib.rs", "slimcluster_options::internal", &[]),
     ("crates/queue/src/lib.rs", "slimcluster_queue::internal", &["outbox"]),
     ("crates/slimcluster/src/contract/macros.rs", "contract_tests", &[]),
-    ("crates/slimcluster/src/lib.rs", "slimcluster::internal", &["backup", "etcd", "queue", "sqlite", "vfs"]),
+    (
+        "crates/slimcluster/src/lib.rs",
+        "slimcluster::internal",
+        &["backup", "etcd", "options", "queue", "sqlite", "vfs"],
+    ),
     ("crates/slimcluster/src/replicated/wait_for.rs", "Found", &[]),
-    ("crates/vfs/src/handle/sqlx.rs", "PoolHooks", &["vfs"]),
-    ("crates/vfs/src/lib.rs", "direct::", &["sqlite", "vfs"]),
+    ("crates/vfs/src/lib.rs", "direct::", &["outbox", "sqlite", "vfs"]),
 ];
 /// The tests of every package may use it.
 const HARNESS: &str = "slimcluster-harness";

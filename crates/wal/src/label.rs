@@ -140,11 +140,9 @@ impl Labeller {
         Ok(())
     }
 
-    /// Makes sure that the label names a command of this machine, before the files get `first`.
+    /// Names a command of this machine, before the empty files get it.
     pub fn before_first_batch(&mut self, first: LogId) -> Result<(), DiskError> {
-        if self.written.as_ref().and_then(Label::known_command).is_some() {
-            return Ok(());
-        }
+        self.label.last = Position::default();
         self.label.first = Some(first.into());
         self.write()
     }

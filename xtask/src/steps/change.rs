@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_change_touches_the_users_of_its_code() {
-        let users = "slimcluster-queue slimcluster-outbox book webhooks tests lints page";
-        assert_touches("crates/queue/src/lib.rs", users, "slimcluster slimcluster-vfs worlds sqlx scripts");
+        let users = "slimcluster-queue slimcluster-outbox book webhooks tests lints page sqlx";
+        assert_touches("crates/queue/src/lib.rs", users, "slimcluster slimcluster-vfs worlds scripts");
         assert_touches("crates/queue/tests/queue/main.rs", "slimcluster-queue tests", "slimcluster-outbox page");
         assert_touches("crates/sim/src/lib.rs", "slimcluster-queue worlds", "slimcluster-outbox");
         assert_touches("Cargo.lock", "slimcluster-core worlds sqlx", "");

@@ -15,7 +15,8 @@ const WARDEN: &str = "trap '' TERM; read -r _; kill -TERM 0; sleep 5; kill -KILL
 /// Runs a command, and prints only its processor time to the standard error. After SIGTERM, it waits for the command.
 const TIMED: &str = r#"trap : TERM; TIMEFORMAT='%0U %0S'; time "$@" 2>&1"#;
 /// These variables would select other programs, or less work. A result must mean the whole step.
-const SWITCHES: &str = "AGENT CONTROL DIFFERENTIAL_ EXAMPLES MANIFEST NEW_PROGRAMS ORDER_SEEDS PACKAGES QUEUE_SEEDS \
+const SWITCHES: &str = "AGENT CATALOG_SEEDS CONTROL DIFFERENTIAL_ EXAMPLES MANIFEST NEW_PROGRAMS ORDER_SEEDS PACKAGES \
+    QUEUE_SEEDS TENANT_SEEDS \
     RELEASE SERIALIZATIONS SIM_ SLIMCLUSTER_ SQL_SEEDS SQLITE_PROGRAMS STORE_SEEDS TORTURE_ UPDATE_GOLDEN \
     WRITE_ARCHIVE";
 

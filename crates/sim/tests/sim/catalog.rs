@@ -105,7 +105,7 @@ impl DiskMachine for Folder {
     }
 
     fn before_first_batch(&mut self, first: LogId) -> Result<(), DiskError> {
-        self.files().label.get_or_insert(first);
+        self.files().label = Some(first);
         Ok(())
     }
 

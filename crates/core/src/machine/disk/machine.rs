@@ -60,7 +60,8 @@ pub trait DiskMachine: Send {
         Ok(false)
     }
 
-    /// The first batch since the machine was opened begins with this command.
+    /// The empty state gets this command next. From now on, the files are those of that command's machine, although a
+    /// crash may have emptied those of a later one.
     fn before_first_batch(&mut self, _first: LogId) -> Result<(), DiskError> {
         Ok(())
     }

@@ -79,8 +79,6 @@ pub struct Replica {
     /// The last command of an imported image of a listed machine, until the host has passed that command on. A peer
     /// that replays its log may have sent the files of a later machine with this name, and no reader may see those.
     unproven_image: Option<LogId>,
-    /// No batch was applied since the state was opened.
-    is_first_batch: bool,
     /// The upkeeps until the machine counts as idle.
     busy_upkeeps: u8,
 }
@@ -141,7 +139,7 @@ impl Replica {
             removed: LogId::default(),
             has_ended: false,
             unproven_image: None,
-            is_first_batch: true,
+
             busy_upkeeps: 0,
         }
     }
@@ -341,7 +339,7 @@ impl Replica {
         if self.bookmark != Bookmark::default() && self.bookmark.last < self.begins_after {
             return Err(DiskError::Damaged("its files are those of a removed machine with this name".to_owned()));
         }
-        self.is_first_batch = true;
+
         // The bookmarks that are compared with other nodes begin anew.
         state.recent = [self.bookmark].into();
         drop(state);
@@ -421,9 +419,8 @@ impl Replica {
             let own = commands[..count].iter().filter(|command| command.cx.is_own);
             step.answers.extend(own.map(|command| Answer { index: command.cx.index, reply: None }));
         } else {
-            if self.is_first_batch {
+            if self.bookmark == Bookmark::default() {
                 self.machine.before_first_batch(commands[0].id())?;
-                self.is_first_batch = false;
             }
             let mut batch = RawBatch::new(commands, self.bookmark);
             self.machine.apply(&mut batch)?;
