@@ -103,8 +103,12 @@ impl Service {
     }
 
     async fn until_healthy(&self) {
-        eventually(PATIENCE, "three voters", async || self.nodes.nodes().all(|it| it.status().tolerates == Some(1)))
-            .await;
+        let check = || {
+            let all = Vec::from_iter(self.nodes.nodes().map(|node| node.status()));
+            let problems = Vec::from_iter(all.iter().map(|status| &status.problems));
+            if all.iter().all(|status| status.tolerates == Some(1)) { Ok(()) } else { Err(format!("{problems:?}")) }
+        };
+        eventually(PATIENCE, "three voters", async || check()).await;
         self.nodes.ready().await.unwrap();
     }
 

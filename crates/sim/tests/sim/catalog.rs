@@ -452,8 +452,11 @@ impl World {
         let now = self.now;
         let Slot { name, fetch, .. } = &mut self.nodes[at].process.slots[slot];
         let (name, Some(request)) = (Arc::clone(name), fetch.request(|| now).unwrap()) else { return };
-        if let Some(peer) = self.nodes[from].backlogs().get(&name).filter(|_| from != at) {
-            let response = peer.serve(|| now, &request);
+        let peer = self.nodes[from].backlogs();
+        let served = || Some(peer.get(&name)?.serve(|| now, &request));
+        if from != at
+            && let Some(response) = peer.answer_if_removed(&name, &request).or_else(served)
+        {
             self.nodes[at].process.slots[slot].fetch.on_response(|| now, &response).unwrap();
         }
     }

@@ -74,14 +74,22 @@ pub(super) fn answer(cluster: &Cluster) {
     cluster.answer_in_folder(TOPICS, move |peer, name, bytes| {
         let shared = shared.upgrade();
         let runner = shared.as_ref().and_then(|shared| shared.disks().get(name));
+        let request = PieceRequest::decode(bytes).ok();
+        let removed = shared
+            .as_ref()
+            .zip(request.as_ref())
+            .and_then(|(shared, request)| shared.disks().backlogs().answer_if_removed(name, request));
         let throttle = Arc::clone(&throttle);
         // The throttle slows the transfer down only while the commit index moves.
         let commit = Index(shared.map_or(0, |shared| shared.commit_index()));
         async move {
-            let Some(runner) = runner else { return Vec::new() };
+            if let Some(response) = removed {
+                return response.encode_to_vec();
+            }
+            let (Some(runner), Some(request)) = (runner, request) else { return Vec::new() };
             let backlog = Arc::clone(&runner.backlog);
-            let serve = move || Some(backlog.serve(|| clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
-            let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
+            let serve = move || backlog.serve(|| clock.now(), &request).encode_to_vec();
+            let response = spawn_blocking(serve).await.unwrap_or_default();
             // An empty response means that no image is available. An export that holds the only image watches this
             // count, and gives way.
             runner.unserved_requests.fetch_add(response.is_empty().into(), Ordering::Relaxed);

@@ -43,7 +43,9 @@ pub(crate) fn replace(replica: &Replica, path: &Path) -> Result<(), Error> {
     let replaced = prepare(&file.connection, &copy).and_then(|()| {
         let live = format!("file:{}", replica.address(Reads::Linearizable));
         let target = Handle::open(format!("{live}&replace=1").as_ref(), flags)?;
-        copy.copy_after(&target, || take_over_outbox(&copy, &copy_path, &Handle::open(live.as_ref(), flags)?))
+        copy.copy_after(&target, || {
+            take_over_outbox(&copy, &copy_path, &Handle::open(format!("{live}&mode=ro").as_ref(), flags)?)
+        })
     });
     // A failure of the cluster has left its details on the thread. Any other error concerns the file.
     replaced.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))

@@ -132,6 +132,8 @@ pub(super) struct BacklogState {
     pub(super) removed: LogId,
     /// The later of these two. Earlier commands, and files that end with one, belong to a removed machine.
     pub(super) begins_after: LogId,
+    /// A peer has applied the removal of the machine with this `created`, which this node has yet to reach.
+    pub(super) removed_ahead: Option<LogId>,
     /// The replica of a removed machine with this name still uses the folder.
     pub(super) awaits_predecessor: bool,
     pub(super) successor: Option<Arc<Backlog>>,
@@ -195,6 +197,10 @@ impl BacklogState {
         self.last = id;
         self.bytes += queued.size();
         self.commands.push_back(queued);
+    }
+
+    pub(super) fn is_removed_ahead(&self) -> bool {
+        self.removed_ahead == Some(self.created)
     }
 
     fn held_bytes(&self) -> usize {
@@ -337,7 +343,7 @@ impl Backlog {
     /// The command that an image of a peer must include, if this node needs one.
     pub fn wanted(&self) -> Option<LogId> {
         let state = self.lock();
-        if state.received_image.is_some() || state.failure.is_some() {
+        if state.received_image.is_some() || state.failure.is_some() || state.is_removed_ahead() {
             return None;
         }
         // The leader's snapshot may need a command that is neither in the state nor in the backlog. The last bookmark
@@ -377,8 +383,15 @@ impl Backlog {
             state.begins_after = state.begins_after.max(at);
             [state.last, state.last_in_snapshot, state.created] = Default::default();
             state.to_sync = Default::default();
+            state.removed_ahead = None;
             [state.image_must_include, state.received_image, state.peer_request, state.export_at] = [None; 4];
         });
+    }
+
+    /// The leader's snapshot may need a machine that a later entry removes. Its files are deleted everywhere, so the
+    /// node goes on without them.
+    pub(super) fn on_removed_ahead(&self, created: LogId) {
+        self.change(|state| state.removed_ahead = (state.listing != Listing::Never).then_some(created));
     }
 
     /// Makes this backlog count among those of a node. The replica may have run already.
@@ -394,7 +407,7 @@ impl Backlog {
         mutant!(LogFreedBeforeStateSynced => if let SnapshotOrigin::Own = origin { return true });
         mutant!(SnapshotKeptWithoutImage => if let SnapshotOrigin::Leader = origin { return true });
         let mut state = self.lock();
-        if command < state.begins_after {
+        if command < state.begins_after || state.is_removed_ahead() {
             // The machine with this command is removed.
             return true;
         }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::backlog::{Backlog, Listing, SnapshotOrigin, Totals};
-use super::transfer::ImageWish;
+use super::transfer::{ImageWish, PieceRequest, PieceResponse};
 use crate::machine::MachineError;
 use crate::machine::catalog::Listed;
 use crate::machine::replicated::Replicated;
@@ -52,6 +52,8 @@ struct State {
     orphans: Option<Orphans>,
     /// The backlogs match the catalog after this entry. A snapshot from the leader may be ahead of the host.
     catalog_through: Index,
+    /// The last removal that the backlogs have followed.
+    last_removal: Index,
 }
 
 /// Describes the files that removed machines may have left: after a crash, or while this node was away.
@@ -133,7 +135,9 @@ impl Backlogs {
     /// Returns `None` if it has one already, or if the catalog brings the machines by now.
     pub fn add_stored(&self, name: &str) -> Option<Arc<Backlog>> {
         let mut state = self.lock();
-        let is_needed = !self.is_catalog_in_force() && !state.by_name.contains_key(name);
+        // A snapshot that the host has yet to restore may have removed the machine.
+        let has_catalog = self.is_catalog_in_force() || state.catalog_through > Index(0);
+        let is_needed = !has_catalog && !state.by_name.contains_key(name);
         is_needed.then(|| self.create(&mut state, &name.into()))
     }
 
@@ -184,6 +188,19 @@ impl Backlogs {
 
     pub fn get(&self, name: &str) -> Option<Arc<Backlog>> {
         self.lock().by_name.get(name).cloned()
+    }
+
+    /// The answer to a peer that asks for the image of a machine which this node has removed.
+    pub fn answer_if_removed(&self, name: &str, request: &PieceRequest) -> Option<PieceResponse> {
+        let state = self.lock();
+        // A node that is behind the request may lack the machine only because it has not met its creation.
+        let is_past_request = state.last_removal.0 > request.index.max(request.created);
+        let has_machine = state.by_name.get(name).is_some_and(|backlog| {
+            let known = backlog.lock();
+            let is_only_claimed = known.listing == Listing::Unlisted && known.last == LogId::default();
+            known.created.index.0 == request.created && !is_only_claimed
+        });
+        (is_past_request && !has_machine).then(|| PieceResponse { is_removed: true, ..PieceResponse::default() })
     }
 
     /// The names and the backlogs of all machines that are not removed.
@@ -260,6 +277,7 @@ impl Backlogs {
     pub(in crate::machine) fn on_removed(&self, name: &Arc<str>, at: LogId) {
         let mut state = self.lock();
         if at.index > state.catalog_through {
+            state.last_removal = at.index;
             self.remove(&mut state, name, at);
             self.notify();
         }
@@ -283,6 +301,7 @@ impl Backlogs {
         }
         state.catalog_through = snapshot.applied;
         let last_removal = snapshot.catalog.last_removal;
+        state.last_removal = last_removal.index;
         let is_gone = |backlog: &Backlog| match backlog.listing() {
             Listing::Ordinary(id) | Listing::Listed(id) => {
                 snapshot.catalog.get(id).is_none() && !snapshot.machines.contains_key(&id)

@@ -106,6 +106,9 @@ impl Fetch {
         clock: impl FnMut() -> Instant,
         response: &PieceResponse,
     ) -> Result<Fetched, DiskError> {
+        if response.is_removed {
+            self.backlog.on_removed_ahead(self.created);
+        }
         let Some(image) = response.image else { return Ok(Fetched::Nothing) };
         // The sender has another image now. Start again, or the file would mix two states. Equal pieces are not sent
         // again.

@@ -75,6 +75,8 @@ pub struct Replica {
     begins_after: LogId,
     /// The last removal that this replica has carried out.
     removed: LogId,
+    /// The host knows that a later entry removes the machine.
+    is_removed_ahead: bool,
     has_ended: bool,
     /// The last command of an imported image of a listed machine, until the host has passed that command on. A peer
     /// that replays its log may have sent the files of a later machine with this name, and no reader may see those.
@@ -137,6 +139,7 @@ impl Replica {
             last_image_id: nonce,
             begins_after: LogId::default(),
             removed: LogId::default(),
+            is_removed_ahead: false,
             has_ended: false,
             unproven_image: None,
 
@@ -243,6 +246,11 @@ impl Replica {
         if state.begins_after > self.begins_after || state.listing == Listing::Removed {
             drop(state);
             self.remove_earlier_files()?;
+            step.concerns_host = true;
+            return Ok(true);
+        }
+        if std::mem::replace(&mut self.is_removed_ahead, state.is_removed_ahead()) != self.is_removed_ahead {
+            // A snapshot may have waited for this machine.
             step.concerns_host = true;
             return Ok(true);
         }

@@ -74,6 +74,9 @@ pub struct PieceResponse {
     /// The hashes of any number of following pieces, in their order.
     #[prost(fixed64, repeated, tag = "4")]
     pub(super) next_hashes: Vec<u64>,
+    /// A committed entry has removed the machine, so no node needs to keep its files.
+    #[prost(bool, tag = "5")]
+    pub(super) is_removed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -186,7 +189,7 @@ impl Backlog {
         }
         let hash = xxh3_64(&piece);
         let piece = if hash == request.hash { Bytes::new() } else { piece };
-        PieceResponse { image: record, hash, piece, next_hashes }
+        PieceResponse { image: record, hash, piece, next_hashes, is_removed: false }
     }
 
     /// Reads from an image of this machine, and gives the image up if that fails.
