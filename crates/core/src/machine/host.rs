@@ -492,19 +492,20 @@ impl Host {
         self.replicated.has_engine_free |= has_engine_free;
         if let Some(run) = of_catalog {
             self.replicated.catalog = run.catalog;
-        } else if let (Some(info), Some(LastChange { version, deadline })) =
+        } else if let (Some(info), Some(LastChange { command, version, deadline })) =
             (self.replicated.machines.get_mut(&id), last_change)
         {
             // The first command of a machine makes it used, which changes the nodes that count as incompatible.
             self.usage_changed |= !info.is_used();
             // A snapshot holds the state of a machine in memory, but only the last command of a machine on disk.
-            match self.disks.get(&info.name) {
+            // The list of backlogs cannot tell which, because it may follow a later snapshot already.
+            match self.registered.get(&info.name).and_then(|(machine, _)| machine.backlog()) {
                 None => {
                     info.note_change(version, deadline);
                     self.sampling.on_change(id, &info.name, last, run.header().log_time);
                 }
                 Some(backlog) => {
-                    info.last_on_disk = Some(backlog.last());
+                    info.last_on_disk = Some(command);
                     self.disks.on_queued(backlog);
                 }
             }

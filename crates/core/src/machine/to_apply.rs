@@ -17,6 +17,7 @@ use super::session::{Lookup, Session, Sessions};
 use super::slice::Slice;
 use super::state_machine::ApplyContext;
 use super::typed::Command;
+use crate::LogId;
 use crate::MachineId;
 use crate::mutants::mutant;
 use crate::run::{Cursor, Entries};
@@ -55,9 +56,10 @@ pub(super) struct Progress {
     pub(super) last_change: Option<LastChange>,
 }
 
-/// The version in force, and the machine's deadline, after the last command that the machine has applied.
+/// The last command that the machine has applied, with the version in force and the machine's deadline after it.
 #[derive(Clone, Copy)]
 pub(super) struct LastChange {
+    pub(super) command: LogId,
     pub(super) version: u32,
     pub(super) deadline: Option<LogTime>,
 }
@@ -162,7 +164,8 @@ impl<'a> ToApply<'a> {
                         report(entry.index, CommandOutcome::Applied(reply.clone()));
                     }
                     session.record(id.number, entry.acked_below, entry.index, reply);
-                    self.progress.last_change = Some(LastChange { version: self.cx.version, deadline });
+                    let command = LogId::new(self.cx.term, self.cx.index);
+                    self.progress.last_change = Some(LastChange { command, version: self.cx.version, deadline });
                     self.is_deadline_due |= self.has_deadlines && deadline.is_some_and(|at| at <= self.cx.log_time);
                 } else {
                     // The fence no longer holds. Store the refusal like a reply, so that a duplicate gets the same

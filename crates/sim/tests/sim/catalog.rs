@@ -516,7 +516,7 @@ impl World {
 #[test]
 fn no_row_is_lost_returns_or_reaches_a_later_machine() {
     let (mut installed, mut reads) = (0, 0);
-    for seed in 0..std::env::var("CATALOG_SEEDS").map_or(150, |count| count.parse().unwrap()) {
+    for seed in 0..std::env::var("CATALOG_SEEDS").map_or(400, |count| count.parse().unwrap()) {
         println!("seed {seed}");
         let mut world = World::new(seed);
         (0..3_000).for_each(|_| world.step(true));

@@ -132,6 +132,8 @@ pub(super) struct BacklogState {
     pub(super) removed: LogId,
     /// The later of these two. Earlier commands, and files that end with one, belong to a removed machine.
     pub(super) begins_after: LogId,
+    /// The `begins_after` for which the replica has deleted such files.
+    pub(super) cleared_for: LogId,
     /// A peer has applied the removal of the machine with this `created`, which this node has yet to reach.
     pub(super) removed_ahead: Option<LogId>,
     /// The replica of a removed machine with this name still uses the folder.
@@ -184,8 +186,8 @@ pub(in crate::machine) enum SnapshotOrigin {
 impl BacklogState {
     pub(super) fn push(&mut self, cx: &ApplyContext, bytes: &[u8]) {
         let id = LogId::new(cx.term, cx.index);
-        // A snapshot from the leader has told of a later removal.
-        if id < self.begins_after {
+        // A snapshot or a peer has told of a later removal.
+        if id < self.begins_after || self.is_removed_ahead() {
             return;
         }
         let length = bytes.len() as u32;
@@ -208,9 +210,9 @@ impl BacklogState {
     }
 
     fn may_use_log(&self) -> bool {
-        self.listing != Listing::Never
-            && self.totals.machines.load(Ordering::Relaxed) > 1
-            && self.totals.log().is_some()
+        // The files of a machine that a later entry removes are missing, and no peer may be there to say so.
+        let must_go_on = self.totals.machines.load(Ordering::Relaxed) > 1 || self.image_must_include.is_some();
+        self.listing != Listing::Never && must_go_on && self.totals.log().is_some()
     }
 
     fn leaves_commands_in_log(&self) -> bool {
@@ -231,6 +233,11 @@ impl BacklogState {
             self.totals.held_bytes.fetch_sub(commands.iter().map(QueuedCommand::held_size).sum(), Ordering::Relaxed);
         }
         was_full
+    }
+
+    fn drop_commands(&mut self) {
+        let commands = Vec::from(std::mem::take(&mut self.commands));
+        self.release(&commands);
     }
 
     pub(super) fn set_trouble(&mut self, has_trouble: bool) {
@@ -343,7 +350,9 @@ impl Backlog {
     /// The command that an image of a peer must include, if this node needs one.
     pub fn wanted(&self) -> Option<LogId> {
         let state = self.lock();
-        if state.received_image.is_some() || state.failure.is_some() || state.is_removed_ahead() {
+        // The deletion of earlier files would also take an image that has arrived.
+        let is_changing = state.is_removed_ahead() || state.begins_after > state.cleared_for;
+        if state.received_image.is_some() || state.failure.is_some() || is_changing {
             return None;
         }
         // The leader's snapshot may need a command that is neither in the state nor in the backlog. The last bookmark
@@ -376,8 +385,7 @@ impl Backlog {
     /// The machine was removed at the entry `at`. The replica deletes its files.
     pub(super) fn empty(&self, at: LogId, listing: Listing) {
         self.change(|state| {
-            let commands = Vec::from(std::mem::take(&mut state.commands));
-            state.release(&commands);
+            state.drop_commands();
             state.listing = listing;
             state.removed = state.removed.max(at);
             state.begins_after = state.begins_after.max(at);
@@ -391,7 +399,13 @@ impl Backlog {
     /// The leader's snapshot may need a machine that a later entry removes. Its files are deleted everywhere, so the
     /// node goes on without them.
     pub(super) fn on_removed_ahead(&self, created: LogId) {
-        self.change(|state| state.removed_ahead = (state.listing != Listing::Never).then_some(created));
+        self.change(|state| {
+            if state.listing != Listing::Never && state.created == created {
+                state.removed_ahead = Some(created);
+                // A full backlog would keep the host from reaching the removal.
+                state.drop_commands();
+            }
+        });
     }
 
     /// Makes this backlog count among those of a node. The replica may have run already.

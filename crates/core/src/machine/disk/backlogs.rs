@@ -53,7 +53,7 @@ struct State {
     /// The backlogs match the catalog after this entry. A snapshot from the leader may be ahead of the host.
     catalog_through: Index,
     /// The last removal that the backlogs have followed.
-    last_removal: Index,
+    last_removal: LogId,
 }
 
 /// Describes the files that removed machines may have left: after a crash, or while this node was away.
@@ -194,7 +194,7 @@ impl Backlogs {
     pub fn answer_if_removed(&self, name: &str, request: &PieceRequest) -> Option<PieceResponse> {
         let state = self.lock();
         // A node that is behind the request may lack the machine only because it has not met its creation.
-        let is_past_request = state.last_removal.0 > request.index.max(request.created);
+        let is_past_request = state.last_removal.index.0 > request.index.max(request.created);
         let has_machine = state.by_name.get(name).is_some_and(|backlog| {
             let known = backlog.lock();
             let is_only_claimed = known.listing == Listing::Unlisted && known.last == LogId::default();
@@ -263,6 +263,10 @@ impl Backlogs {
         let mut state = self.lock();
         if at > state.catalog_through {
             self.list(&mut state, id, listed)?;
+        } else if state.by_name.get(&listed.name).is_some_and(|it| !matches!(it.listing(), Listing::Listed(_))) {
+            // The snapshot lacks the machine, which has got commands from the log since.
+            let at = state.last_removal;
+            self.remove(&mut state, &listed.name, at);
         }
         // The host has waited at each command of an unregistered machine, so the last one is that of its snapshot.
         if let (Some(backlog), Some(last)) = (state.by_name.get(&listed.name), listed.last_command)
@@ -277,7 +281,7 @@ impl Backlogs {
     pub(in crate::machine) fn on_removed(&self, name: &Arc<str>, at: LogId) {
         let mut state = self.lock();
         if at.index > state.catalog_through {
-            state.last_removal = at.index;
+            state.last_removal = at;
             self.remove(&mut state, name, at);
             self.notify();
         }
@@ -296,12 +300,13 @@ impl Backlogs {
     /// Makes the backlogs match the catalog of a snapshot.
     pub(in crate::machine) fn follow_snapshot(&self, snapshot: &Replicated) -> Result<(), MachineError> {
         let mut state = self.lock();
-        if snapshot.applied <= state.catalog_through {
+        // The host calls this at the arrival and again at the restore. In between, it may have met a removed machine.
+        if snapshot.applied < state.catalog_through {
             return Ok(());
         }
         state.catalog_through = snapshot.applied;
         let last_removal = snapshot.catalog.last_removal;
-        state.last_removal = last_removal.index;
+        state.last_removal = last_removal;
         let is_gone = |backlog: &Backlog| match backlog.listing() {
             Listing::Ordinary(id) | Listing::Listed(id) => {
                 snapshot.catalog.get(id).is_none() && !snapshot.machines.contains_key(&id)

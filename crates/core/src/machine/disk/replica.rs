@@ -328,6 +328,7 @@ impl Replica {
             self.forget_state(None);
         }
         (self.begins_after, self.removed) = (begins_after, removed);
+        self.backlog.lock().cleared_for = begins_after;
         if listing == Listing::Removed {
             self.is_open = false;
             self.has_ended = true;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Host;
 use crate::machine::catalog::{CATALOG, Catalog, CatalogCommand, Change};
 use crate::machine::codec::{CODEC_MESSAGE_PACK, Codec, MessagePack};
-use crate::machine::disk::{Backlogs, queue_commands};
+use crate::machine::disk::{Backlogs, Listing, queue_commands};
 use crate::machine::replicated::Replicated;
 use crate::machine::reply::encode_reply;
 use crate::machine::to_apply::ToApply;
@@ -39,7 +39,8 @@ impl CatalogRun {
     pub fn apply(&mut self, commands: &mut ToApply<'_>, disks: &Backlogs, version: u32) -> Result<(), MachineError> {
         let CatalogRun { catalog, machine, ordinary } = self;
         if let Some(name) = catalog.get(*machine).map(|listed| Arc::clone(&listed.name)) {
-            let backlog = disks.get(&name);
+            // The backlogs may follow a later snapshot, in which the name is free or has another machine.
+            let backlog = disks.get(&name).filter(|backlog| backlog.listing() == Listing::Listed(*machine));
             let on_command = |command| catalog.note_command(*machine, command);
             let queued = queue_commands(backlog.as_deref(), commands, version, on_command);
             if let Some(backlog) = backlog {
