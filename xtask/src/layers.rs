@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(with("vfs/src/session/new.rs", "use crate::{Failure, replica::Replica};"), 0);
         assert_eq!(with("vfs/src/session/new.rs", "use crate::{DatabaseFile, ffi::Handle};"), 2);
         assert_eq!(with("vfs/src/loose.rs", ""), 1);
-        assert_eq!(with("vfs/src/replica/tasks.rs", ""), 1);
+        assert_eq!(with("vfs/src/replica/rewrite.rs", ""), 1);
 
         let mut tree = repository.clone();
         tree.retain(|path, _| !path.starts_with("crates/slimcluster/src/os/"));

@@ -534,7 +534,7 @@ mod tests {
         assert_eq!(violations(packages, "crates/backup/Cargo.toml", "slimcluster-wal.workspace = true"), 1);
         assert_eq!(violations(hidden_items, "crates/slimcluster/src/a.rs", "#[doc(hidden)]\npub fn a() {}"), 1);
         assert_eq!(violations(hidden_items, "crates/quic/src/a.rs", "use slimcluster::internal::keys;"), 1);
-        assert_eq!(violations(hidden_items, "crates/outbox/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 1);
+        assert_eq!(violations(hidden_items, "crates/queue/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 1);
         assert_eq!(violations(hidden_items, "crates/sqlite/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 0);
 
         assert_eq!(violations(pins, "Cargo.toml", r#"slimcluster = { path = "a", version = "0.1.0" }"#), 1);

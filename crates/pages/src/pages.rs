@@ -150,7 +150,7 @@ impl Pages {
         self.writers(|writers, now| writers.on_stopped(now));
     }
 
-    /// The database is removed for good. Ends all transactions and all waits.
+    /// The database is removed. Ends all transactions and all waits.
     pub fn on_removed(&self) {
         self.writers(|writers, now| writers.on_store_error(now, Some(PageError::Removed)));
         self.versions.close_except_images(PageError::Removed);

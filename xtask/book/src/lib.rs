@@ -13,6 +13,8 @@ mod default_members {
     mod sqlite_differences {}
     #[doc = include_str!("../../../docs/sql/caches-and-feeds.md")]
     mod caches_and_feeds {}
+    #[doc = include_str!("../../../docs/sql/tenants.md")]
+    mod tenants {}
     #[doc = include_str!("../../../docs/sql/port-a-service.md")]
     mod port_a_service {}
     #[doc = include_str!("../../../docs/sqlite-drivers.md")]

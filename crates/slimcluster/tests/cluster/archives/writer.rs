@@ -22,7 +22,9 @@ async fn main() {
     let is_json = std::env::args().nth(2).expect("json or protobuf") == "json";
     let serialization = if is_json { Serialization::Json } else { Serialization::Protobuf };
     let network = MemoryNetwork::new();
-    let nodes = shop::start((1..=3).map(|number| shop::node(&network, &directory, number, serialization))).await;
+    let nodes =
+        shop::start((1..=3).map(|number| shop::node(&network, &directory, number, serialization).require_token(false)))
+            .await;
     let save = |name: &str, bytes: &[u8]| std::fs::write(directory.join(name), bytes).unwrap();
 
     let clusters: Vec<_> = nodes.iter().map(|(cluster, _)| cluster.clone()).collect();
