@@ -45,16 +45,19 @@ struct State<J> {
     last_id: u64,
     /// A hurried job may be here twice. Only its stage says whether it waits for a turn.
     queue: VecDeque<u64>,
+    /// The jobs without a turn so far. They come last, so that thousands of starting ones delay no job that has work.
+    newcomers: VecDeque<u64>,
     timers: BTreeSet<(Instant, u64)>,
     running: Vec<u64>,
     threads: usize,
     idle_threads: usize,
-    /// An idle thread wakes at this time, so the others need no timeout for later timers.
-    watched: Option<Instant>,
+    /// Idle threads wake at these times, so the others need no timeout for later timers.
+    watched: Vec<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
+    New,
     Queued,
     Running(Option<Signal>),
     Waiting(Instant),
@@ -73,11 +76,12 @@ impl<J: Job> Pool<J> {
             jobs: HashMap::new(),
             last_id: 0,
             queue: VecDeque::new(),
+            newcomers: VecDeque::new(),
             timers: BTreeSet::new(),
             running: Vec::new(),
             threads: 0,
             idle_threads: 0,
-            watched: None,
+            watched: Vec::new(),
         };
         let (has_work, has_ended) = Default::default();
         Arc::new(Pool { state: Mutex::new(state), has_work, has_ended, name, threads_max, stack_bytes })
@@ -142,7 +146,9 @@ impl<J: Job> Pool<J> {
         if state.running.len() == state.threads && state.threads < self.threads_max.min(state.jobs.len()) {
             // After a failure, the present threads do the work.
             let _ = self.add_thread(state);
-        } else if state.idle_threads > 0 && (!state.queue.is_empty() || state.unwatched_timer().is_some()) {
+        } else if state.idle_threads > 0
+            && (!state.queue.is_empty() || !state.newcomers.is_empty() || state.unwatched_timer().is_some())
+        {
             self.has_work.notify_one();
         }
     }
@@ -150,10 +156,10 @@ impl<J: Job> Pool<J> {
     fn wait<'a>(&self, mut state: MutexGuard<'a, State<J>>) -> MutexGuard<'a, State<J>> {
         state.idle_threads += 1;
         if let Some(at) = state.unwatched_timer() {
-            state.watched = Some(at);
+            state.watched.push(at);
             let waited = self.has_work.wait_timeout(state, at.saturating_duration_since(Instant::now()));
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
-            state.watched.take_if(|watched| *watched == at);
+            state.watched.retain(|watched| *watched != at);
         } else {
             state = self.has_work.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
@@ -172,8 +178,8 @@ impl<J> State<J> {
             self.timers.pop_first();
             self.enter(id, Stage::Queued);
         }
-        while let Some(id) = self.queue.pop_front() {
-            if let Some((job, stage @ Stage::Queued)) = self.jobs.get_mut(&id) {
+        while let Some(id) = self.queue.pop_front().or_else(|| self.newcomers.pop_front()) {
+            if let Some((job, stage @ (Stage::Queued | Stage::New))) = self.jobs.get_mut(&id) {
                 *stage = Stage::Running(None);
                 self.running.push(id);
                 return Some((id, Arc::clone(job)));
@@ -199,6 +205,7 @@ impl<J> State<J> {
         let Some((_, stage)) = self.jobs.get_mut(&id) else { return };
         *stage = new;
         match new {
+            Stage::New => self.newcomers.push_back(id),
             Stage::Queued => self.queue.push_back(id),
             Stage::Waiting(at) | Stage::Pausing(at) => drop(self.timers.insert((at, id))),
             Stage::Running(_) => {}
@@ -206,7 +213,7 @@ impl<J> State<J> {
     }
 
     fn unwatched_timer(&self) -> Option<Instant> {
-        self.timers.first().map(|(at, _)| *at).filter(|at| self.watched.is_none_or(|watched| *at < watched))
+        self.timers.first().map(|(at, _)| *at).filter(|at| self.watched.iter().all(|watched| at < watched))
     }
 }
 
@@ -221,8 +228,8 @@ impl<J: Job> Ticket<J> {
         {
             return Err(error);
         }
-        state.jobs.insert(self.id, (job, Stage::Queued));
-        state.queue.push_back(self.id);
+        state.jobs.insert(self.id, (job, Stage::New));
+        state.newcomers.push_back(self.id);
         self.pool.has_work.notify_one();
         Ok(())
     }
@@ -243,7 +250,8 @@ impl<J: Job> Ticket<J> {
         match (*stage, signal) {
             (Stage::Running(earlier), _) => return *stage = Stage::Running(earlier.max(Some(signal))),
             (Stage::Queued | Stage::Pausing(_), Signal::Woken) => return,
-            (Stage::Queued, Signal::Hurried) => return state.queue.push_front(self.id),
+            (Stage::New, Signal::Woken) => state.enter(self.id, Stage::Queued),
+            (Stage::New | Stage::Queued, Signal::Hurried) => return state.queue.push_front(self.id),
             (Stage::Waiting(at), _) | (Stage::Pausing(at), Signal::Hurried) => {
                 state.timers.remove(&(at, self.id));
                 state.enter(self.id, Stage::Queued);
@@ -315,6 +323,19 @@ mod tests {
         assert!(!pool.ends_within(Duration::ZERO));
         drop(hung);
         assert!(pool.ends_within(HANG));
+    }
+
+    #[test]
+    fn a_job_with_work_overtakes_those_that_have_not_begun() {
+        let pool = Pool::new("test".to_owned(), 1, 1 << 20);
+        let (_, turn, order) = start(&pool);
+        turn.recv_timeout(HANG).unwrap();
+        let (_, later_turn, _later_order) = start(&pool);
+        order.send(Next::Again).unwrap();
+        turn.recv_timeout(HANG).unwrap();
+        assert!(later_turn.try_recv().is_err());
+        drop(order);
+        later_turn.recv_timeout(HANG).unwrap();
     }
 
     #[test]
