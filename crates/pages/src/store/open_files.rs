@@ -118,7 +118,8 @@ impl Descriptor {
         }
         closable.push_back(Arc::downgrade(self));
         drop(closable);
-        while OPEN.load(Ordering::Relaxed) > OPEN_MAX.load(Ordering::Relaxed) && close_one() {}
+        let are_too_many = || OPEN.load(Ordering::Relaxed) > OPEN_MAX.load(Ordering::Relaxed);
+        while are_too_many() && close_one() {}
     }
 }
 

@@ -8,6 +8,9 @@ use tokio::sync::Notify;
 
 use crate::base::lock;
 
+/// Names in their order, and the same as a set.
+type Names = (VecDeque<Arc<str>>, BTreeSet<Arc<str>>);
+
 #[derive(Default)]
 pub(crate) struct ChangeQueues {
     queues: Mutex<Vec<Weak<ChangeQueue>>>,
@@ -17,7 +20,7 @@ pub(crate) struct ChangeQueues {
 /// Has each name at most once, so it needs no further limit.
 #[derive(Default)]
 pub(crate) struct ChangeQueue {
-    names: Mutex<(VecDeque<Arc<str>>, BTreeSet<Arc<str>>)>,
+    names: Mutex<Names>,
     changed: Notify,
     pub has_removal: AtomicBool,
 }
