@@ -103,9 +103,8 @@ pub fn list(node: &Node) -> Result<Vec<Database>, Failure> {
 /// Lets the user confirm the loss of a database by typing its name.
 fn ask(node: &Node, name: &str, verb: &str, is_confirmed: bool) -> Result<(), Failure> {
     let Some(Database { bytes, .. }) = list(node)?.into_iter().find(|database| database.name == name) else {
-        return Err(
-            printable(&format!("no database is named {name:?}: `slimcluster databases list` has the names")).into()
-        );
+        let remedy = "`slimcluster databases list` has the names, and `create` adds one";
+        return Err(printable(&format!("no database is named {name:?}: {remedy}")).into());
     };
     if is_confirmed {
         return Ok(());

@@ -104,6 +104,11 @@ impl MachineFiles {
         Ok(label.and_then(|label| label.known_command()))
     }
 
+    /// Whether the files have had a command. A removal deletes the label, too.
+    pub fn has_label(&self) -> bool {
+        self.known_command().is_ok_and(|command| command.is_some())
+    }
+
     /// The names of the machines in `parent` that have a label.
     pub fn labelled(parent: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();

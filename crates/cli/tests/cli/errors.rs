@@ -175,10 +175,11 @@ async fn errors_of_sqlite_drivers() {
     let (nodes, folder) = (testing::TestCluster::start(1, attach).await.unwrap(), tempfile::tempdir().unwrap());
     let connect = |_: &vfs::DatabaseFile| Err::<(), _>("no pool");
     let tenants = vfs::Tenants::attach(nodes.node(0), "t-", connect, |_| async { Ok::<_, Error>(()) }).await.unwrap();
-    // In this order: `Error::NotFound`, `Error::Tenant` and `Error::Exists`.
-    let errors = [tenants.open("a").await, tenants.create("a").await, tenants.create("a").await];
+    // In this order: `Error::NotFound`, `Error::Tenant`, `Error::Exists` and `Error::InvalidName`.
+    let errors =
+        [tenants.open("a").await, tenants.create("a").await, tenants.create("a").await, tenants.create("A").await];
     let statuses = errors.map(|result| Error::from(result.unwrap_err()).into_response().status().as_u16());
-    assert_eq!(statuses, [404, 500, 409]);
+    assert_eq!(statuses, [404, 500, 409, 400]);
     let missing = Error::from(nodes[0].import(folder.path().join("missing")).await.unwrap_err());
     assert!(matches!(missing.downcast_ref(), Some(vfs::Error::File { .. })), "{missing}");
     assert_meaning("Error::File", missing, 500, NOT_APPLIED);

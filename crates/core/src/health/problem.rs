@@ -90,7 +90,8 @@ impl RecentProblems {
                     "this node refuses commands, because too many are waiting or the leader's disk is full".to_owned()
                 });
             }
-            Refused::Unreadable(nodes) => {
+            // Without nodes, the command was for a removed database.
+            Refused::Unreadable(nodes) if !nodes.is_empty() => {
                 // The names change during a deployment.
                 self.forget(ProblemKind::OlderBuild);
                 let names = names_of(raft, nodes);

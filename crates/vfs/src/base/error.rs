@@ -13,8 +13,8 @@ use crate::{Cause, Failure};
 /// Why `attach`, or a method of `DatabaseFile`, `Databases` or `Tenants`, has failed. It is safe to retry each of these
 /// calls, except a `replace` or a `remove` whose outcome is [unknown](Cause::Unknown).
 ///
-/// The HTTP status is 404 for `NotFound`, 409 for `NotEmpty` and `Exists`, that of the [`Cause`] for `Failed`, and 500
-/// for the other variants.
+/// The HTTP status is 400 for `InvalidName`, 404 for `NotFound`, 409 for `NotEmpty` and `Exists`, that of the [`Cause`]
+/// for `Failed`, and 500 for the other variants.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -51,6 +51,15 @@ pub enum Error {
         /// The name.
         name: String,
     },
+    /// No database or tenant can have this name. Nothing changed.
+    #[error("{name:?} is no valid name: {reason}")]
+    #[non_exhaustive]
+    InvalidName {
+        /// The name.
+        name: String,
+        /// The rule that it breaks.
+        reason: String,
+    },
     /// The cluster has a database with this name already. Nothing changed.
     #[error("the database {name:?} exists already")]
     #[non_exhaustive]
@@ -79,6 +88,7 @@ impl From<Error> for slimcluster::Error {
         let status = match error {
             Error::Attach(error) => return error.into(),
             Error::Setting(_) | Error::System(_) | Error::File { .. } | Error::Tenant { .. } => 500,
+            Error::InvalidName { .. } => 400,
             Error::NotFound { .. } => 404,
             Error::NotEmpty | Error::Exists { .. } => 409,
             Error::Failed(ref failure) if failure.cause() == Cause::Unknown => {
@@ -119,7 +129,7 @@ impl std::fmt::Debug for Error {
 /// | 503 | has not committed, and may work later or on another node |
 /// | 504 | may have committed |
 /// | 413 | is too large |
-/// | 404, 409 | has not begun: [`Error::NotFound`], [`Error::Exists`] |
+/// | 400, 404, 409 | has not begun: [`Error::InvalidName`], [`Error::NotFound`], [`Error::Exists`] |
 /// | 500 | has any other error, such as a duplicate key |
 ///
 /// A [`slimcluster::Error`] gives 504 if its [outcome is unknown](slimcluster::Error::is_unknown). Convert the error of
@@ -130,6 +140,7 @@ impl std::fmt::Debug for Error {
 #[cfg(feature = "http")]
 pub fn http_status(error: &(dyn std::error::Error + 'static)) -> StatusCode {
     match error.downcast_ref().or_else(|| error.downcast_ref::<slimcluster::Error>()?.downcast_ref()) {
+        Some(Error::InvalidName { .. }) => return StatusCode::BAD_REQUEST,
         Some(Error::NotFound { .. }) => return StatusCode::NOT_FOUND,
         Some(Error::Exists { .. }) => return StatusCode::CONFLICT,
         _ => {}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use slimcluster::internal::{Catalog, CatalogCommand, CatalogReply, LISTED_MAX};
-use slimcluster::{Cluster, ProblemKind, Refused, SubmitError};
+use slimcluster::{Cluster, ProblemKind, Refused, ReplicateError, SubmitError};
 
 use super::stored;
 use crate::replica::Node;
@@ -71,8 +71,8 @@ impl Databases {
     /// `attach_stored`.
     ///
     /// # Errors
-    /// [`Error::Exists`], an invalid name, or [`Error::Failed`]: a node lacks memory or disk space, or there is no
-    /// majority. After [`Cause::Unknown`], the database may exist.
+    /// [`Error::Exists`], [`Error::InvalidName`], or [`Error::Failed`]: a node lacks memory or disk space, or there is
+    /// no majority. After [`Cause::Unknown`], the database may exist.
     pub async fn create(&self, name: &str) -> Result<DatabaseFile, Error> {
         self.create_boxed(name).await
     }
@@ -139,7 +139,10 @@ impl Databases {
     }
 
     pub(super) fn check_name(&self, name: &str) -> Result<(), Error> {
-        Ok(self.catalog.check_name(name)?)
+        self.catalog.check_name(name).map_err(|error| match error {
+            ReplicateError::OnDisk { name, reason, .. } => Error::InvalidName { name, reason },
+            error => error.into(),
+        })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {

@@ -9,7 +9,10 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use slimcluster::{BoxError, Cluster};
+use slimcluster_pages::PageError;
+use tokio::sync::MutexGuard;
 
+use crate::base::address::Reads;
 use crate::base::lock;
 use crate::{DatabaseFile, Databases, Error, Failure};
 
@@ -138,10 +141,13 @@ impl<P: Clone + Send + Sync + 'static> Tenants<P> {
     /// # Errors
     /// Like [`Databases::create`]. After [`Error::Tenant`], the tenant exists, and `open` repeats its migration.
     pub async fn create(&self, name: &str) -> Result<Tenant<P>, Error> {
-        if name.is_empty() {
-            return Err(Error::Setting("the name of a tenant is empty: give it at least one character".to_owned()));
+        let invalid = |reason| Err(Error::InvalidName { name: name.to_owned(), reason });
+        let prefix = &self.0.prefix;
+        match self.0.databases.check_name(&self.database_name(name)) {
+            _ if name.is_empty() => invalid("give it at least one character".to_owned()),
+            Err(Error::InvalidName { reason, .. }) => invalid(format!("{reason}, including the prefix {prefix:?}")),
+            _ => self.prepare(name, self.0.databases.create(&self.database_name(name)).await?).await,
         }
-        self.prepare(name, self.0.databases.create(&self.database_name(name)).await?).await
     }
 
     /// Returns an existing tenant, with one round trip. An unknown name creates nothing.
@@ -202,17 +208,16 @@ impl<P: Clone + Send + Sync + 'static> Tenants<P> {
 
     /// The tenant's database, as far as this node has applied the log.
     pub(super) fn find(&self, name: &str) -> Option<DatabaseFile> {
-        self.0.databases.find(&self.database_name(name))
+        // A request must get its answer, also if it is the first one for this tenant.
+        self.0.databases.find(&self.database_name(name)).inspect(|db| db.replica.end_wait_for_start())
     }
 
     /// The tenant's database, which has every change that any node had acknowledged before the call.
     pub(super) async fn current_database(&self, name: &str) -> Result<DatabaseFile, Error> {
         let db = self.0.databases.open(&self.database_name(name)).await?;
         // The round trip of `open` has brought the commits, and the database applies them on another thread.
-        match db.replica.catch_up_with_node().await {
-            Err(_) if db.replica.is_removed() => Err(Error::NotFound { name: db.name().to_owned() }),
-            result => Ok(result.map(|()| db.clone()).map_err(Failure::of)?),
-        }
+        db.replica.catch_up_with_node().await.map_err(|error| failure_or_removal(&db, error))?;
+        Ok(db)
     }
 
     /// Returns the tenant with a pool, and migrates its database if that is due. The node must have caught up.
@@ -230,6 +235,12 @@ impl<P: Clone + Send + Sync + 'static> Tenants<P> {
 
     /// Migrates the database unless this process has. Returns its epoch, and the pool of the migration if one has run.
     async fn migrated(&self, name: &str, db: &DatabaseFile) -> Result<(u64, Option<Tenant<P>>), Error> {
+        let is_done = |migrated: MutexGuard<'_, _>| *migrated == Some((self.0.id, db.replica.epoch()));
+        if !db.replica.migrated.try_lock().is_ok_and(is_done) {
+            // The migration would wait for a majority without a limit.
+            db.replica.catch_up(Reads::Linearizable).await.map_err(|error| failure_or_removal(db, error))?;
+            db.replica.end_wait_for_start();
+        }
         let mut migrated = db.replica.migrated.lock().await;
         // A replacement during the migration leaves an old epoch here, so that the next use migrates again.
         let epoch = db.replica.epoch();
@@ -273,6 +284,10 @@ impl<P: Clone + Send + Sync + 'static> Tenants<P> {
     fn database_name(&self, tenant: &str) -> String {
         format!("{}{tenant}", self.0.prefix)
     }
+}
+
+fn failure_or_removal(db: &DatabaseFile, error: PageError) -> Error {
+    if db.replica.is_removed() { Error::NotFound { name: db.name().to_owned() } } else { Failure::of(error).into() }
 }
 
 fn failed(db: &DatabaseFile, source: BoxError) -> Error {

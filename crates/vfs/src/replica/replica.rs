@@ -290,6 +290,11 @@ impl Replica {
         }
     }
 
+    /// From now on, a statement without a majority fails, instead of waiting for the start of the cluster.
+    pub fn end_wait_for_start(&self) {
+        self.has_started.store(true, Ordering::Relaxed);
+    }
+
     /// Waits until this node has caught up, however long its peers take.
     pub async fn wait_until_caught_up(&self) -> Result<(), Failure> {
         let mut stage = self.cluster().status().stage;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -255,6 +256,22 @@ async fn one_layer_serves_all_tenants_and_creates_none() {
     }
     assert_eq!(ask("/a").await.0, 404);
     assert!(nodes[0].tenants.list().await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn the_first_request_for_a_tenant_fails_without_a_majority() {
+    let timeout = |_, node: slimcluster::ClusterBuilder| node.request_timeout(Duration::from_secs(5));
+    let mut nodes = TestCluster::start_with(3, timeout, program).await.unwrap();
+    nodes[0].tenants.create("a").await.unwrap();
+    nodes[1].tenants.list().await.unwrap();
+    nodes.cut(1).unwrap();
+    let layer = nodes[1].tenants.layer(|_| Some("a".to_owned())).without_forwarding();
+    let router = Router::new().route("/", axum::routing::any(async || ())).layer(layer);
+    let ask = async |method| {
+        let request = Request::builder().method(method).uri("/").body(Body::empty()).unwrap();
+        tokio::time::timeout(super::HANG, router.clone().oneshot(request)).await.unwrap().unwrap().status().as_u16()
+    };
+    assert_eq!(tokio::join!(ask("GET"), ask("POST")), (503, 503));
 }
 
 #[tokio::test]

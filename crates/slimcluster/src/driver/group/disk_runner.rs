@@ -234,6 +234,12 @@ impl DiskRunner {
         if let Some(Trouble::Unusable(reason)) =
             trouble.filter(|new| self.availability.borrow().trouble.as_ref() != Some(new))
         {
+            // A starting node finds no files of a database that its snapshot has and a later entry removes. If the
+            // files stay missing, the health reports them.
+            let backlogs = shared.disks.backlogs();
+            if self.backlog.is_listable() && backlogs.is_catalog_in_force() && !self.files.has_label() {
+                return;
+            }
             let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
             log!(WARN, node = shared.settings.node_name, "{text}");
             // Show it in the list of recent events on the dashboard, too.
