@@ -25,7 +25,7 @@ use super::error_text;
 /// Limits the entries and the commands in memory.
 const FETCH_BYTES: usize = 4 << 20;
 
-/// What the catalog of databases says about one name, at the end of the log.
+/// The state of one name in the catalog of databases, at the end of the log.
 #[derive(Clone, Copy)]
 pub(super) struct Life {
     /// The last creation or removal. The default, if the machine is older than the catalog, or none of its databases.

@@ -39,7 +39,7 @@ pub struct Backlog {
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-/// What the catalog says about a machine. See `catalog.rs`.
+/// The state of a machine in the catalog. See `catalog.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Listing {
     /// The machine is of another kind.
