@@ -64,6 +64,7 @@ const VFS: Layers = Layers {
         "transfer/",
         "handle/",
         "shell/",
+        "libsql/",
         "direct.rs",
         "interleavings/",
     ],

@@ -44,18 +44,18 @@ impl FileCache {
 }
 
 /// Lends the connection that came back last, because its caches are warm.
-struct Pool<C> {
+pub struct Pool<C> {
     idle: Mutex<Vec<C>>,
     permits: Semaphore,
 }
 
 impl<C> Pool<C> {
-    fn new(idle: Vec<C>) -> Arc<Self> {
+    pub fn new(idle: Vec<C>) -> Arc<Self> {
         Arc::new(Pool { permits: Semaphore::new(idle.len()), idle: Mutex::new(idle) })
     }
 
     /// The benchmark cancels no request, so each connection comes back.
-    async fn lend<F: Future<Output = (C, Handled)>>(&self, work: impl FnOnce(C) -> F) -> Handled {
+    pub async fn lend<T, F: Future<Output = (C, Handled<T>)>>(&self, work: impl FnOnce(C) -> F) -> Handled<T> {
         let _permit = self.permits.acquire().await?;
         let connection = self.idle.lock().unwrap().pop().expect("each permit stands for a connection");
         let (connection, result) = work(connection).await;

@@ -14,6 +14,7 @@ mod failover;
 mod goals;
 #[path = "../../src/hosts.rs"]
 mod hosts;
+mod http;
 mod load;
 mod mixed;
 mod node;
@@ -50,7 +51,7 @@ struct Plan {
     /// Leaves out all other systems.
     #[arg(long, value_delimiter = ',')]
     only: Vec<System>,
-    /// The connections of the rows `commits`, `transactions`, `queries` and `tenants`.
+    /// The connections of the rows `commits`, `transactions`, `queries`, `http` and `tenants`.
     #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     connections: Vec<usize>,
@@ -107,6 +108,8 @@ enum Case {
     Queries,
     /// The pause of the service after a kill of its leader, and under `torture zones` after the loss of its host.
     Failover,
+    /// SQL over HTTP as libSQL's clients send it, beside PostgreSQL behind a minimal service.
+    Http,
     /// The costs of many databases: their creation, an idle node, commits beside them, a restart and backups.
     Tenants,
 }
@@ -152,6 +155,7 @@ async fn run(plan: &Plan) -> Result<()> {
             Case::Turns => rows::turns(plan, &mut goals).await?,
             Case::Queries => rows::queries(plan, &mut goals).await?,
             Case::Failover => failover::run(plan, &mut goals).await?,
+            Case::Http => http::run(plan, &mut goals).await?,
             Case::Tenants => tenants::run(plan, &mut goals).await?,
         }
     }

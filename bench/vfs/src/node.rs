@@ -54,6 +54,8 @@ pub enum Order {
         has_layer: bool,
         pool: service::Pool,
     },
+    /// Starts the server of the row `http`. The answer is the API token.
+    ServeSql(PathBuf),
     Tenants(tenant_copy::Order),
     /// The answer is the [`State`].
     Describe,
@@ -105,6 +107,7 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 let layer = if has_layer { node.as_ref() } else { None };
                 json!(services.start(number, &socket, &url, layer, pool).await?)
             }
+            Order::ServeSql(socket) => json!(crate::http::serve(cluster.ok(), &url, &socket).await?),
             Order::Tenants(order) => tenants.as_mut().ok_or("this copy has no tenants")?.obey(order).await?,
             Order::Describe => {
                 let status = cluster?.status();

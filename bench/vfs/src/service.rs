@@ -58,7 +58,7 @@ impl Pool {
     }
 }
 
-pub type Handled = std::result::Result<(), Error>;
+pub type Handled<T = ()> = std::result::Result<T, Error>;
 pub struct Error(String);
 
 impl<E: Display> From<E> for Error {

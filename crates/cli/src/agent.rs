@@ -10,6 +10,7 @@ use slimcluster::{ClusterBuilder, Extension, StartError, internal};
 use slimcluster_backup::{Backups, variables as backup};
 use slimcluster_options::{Options, Timing};
 use slimcluster_queue::Queues;
+use slimcluster_vfs::Databases;
 
 use crate::etcd::{self, EtcdOptions};
 
@@ -123,10 +124,11 @@ pub async fn serve(options: Options, own: AgentOptions, etcd: EtcdOptions) -> sl
         // The start waited for an automatic restore from a backup, and a signal has ended that wait.
         return Ok(());
     }
-    // An agent without consensus only gossips. It has no Raft log, and so no queues.
+    // An agent without consensus only gossips. It has no Raft log, and so no queues and no databases.
     let api = if cluster.has_consensus() {
-        // Serve the routes of the queues too. `with_bytes_max` is applied only if the option was given.
-        own.queue_bytes_max.into_iter().fold(Queues::attach(&cluster).await?, Queues::with_bytes_max).api_router()
+        // `with_bytes_max` is applied only if the option was given.
+        let queues = own.queue_bytes_max.into_iter().fold(Queues::attach(&cluster).await?, Queues::with_bytes_max);
+        queues.api_router().merge(Databases::attach(&cluster).await?.libsql_router())
     } else {
         cluster.api_router()
     };

@@ -1,4 +1,4 @@
-//! `slimcluster databases`: lists, creates, removes, exports and replaces databases. `vfs/src/shell/mod.rs` has the
+//! `slimcluster databases`: lists, creates, removes, exports and replaces databases, and prints their tokens. `vfs/src/shell/mod.rs` has the
 //! protocol.
 
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _};
@@ -28,6 +28,13 @@ pub enum DatabaseCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Prints an API token for libSQL's clients that opens only this database, so that a tenant can hold it.
+    Token {
+        name: String,
+        /// The token cannot write.
+        #[arg(long)]
+        read_only: bool,
+    },
     /// Writes a database of one moment into a new, ordinary SQLite file. Writers go on meanwhile.
     Export {
         name: String,
@@ -51,6 +58,11 @@ pub struct Database {
     bytes: u64,
 }
 
+#[derive(Deserialize, Serialize)]
+struct TokenAnswer {
+    token: String,
+}
+
 /// The first line of an export.
 #[derive(Deserialize)]
 struct ExportHead {
@@ -66,6 +78,12 @@ pub fn run(node: &Node, command: DatabaseCommand, as_json: bool) -> Result<Vec<u
         DatabaseCommand::List => {
             let rows = list(node)?.into_iter().map(|database| [database.name, number(database.bytes)]);
             return Ok(table(["DATABASE", "BYTES"], rows).into_bytes());
+        }
+        DatabaseCommand::Token { name, read_only } => {
+            let path = path(if read_only { "read-token" } else { "token" }, &name);
+            let answer: TokenAnswer =
+                node.read(&node.send("POST", &path, b"").map_err(|failure| failure.reason)?, &path)?;
+            return Ok(if as_json { line(&json!(answer)) } else { (answer.token + "\n").into_bytes() });
         }
         DatabaseCommand::Create { name } => change("create", &name, "created").map(|_| ("created", name))?,
         DatabaseCommand::Remove { name, yes } => {

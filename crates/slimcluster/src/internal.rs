@@ -13,6 +13,11 @@ pub use crate::driver::rehearse;
 pub use crate::error::extension::with_text;
 #[cfg(feature = "http")]
 pub use crate::http::input::{Content, Invalid, LongWait, NoParameters, Parameters, whole_number};
+#[cfg(feature = "http")]
+pub use crate::http::{
+    database_tokens::{DatabaseToken, SqlCaller},
+    silence::{is_silent, lasting_silence},
+};
 pub use crate::memory::ElasticCache;
 pub use crate::metrics::table::with_hidden_rows;
 pub use crate::services::LimitWarning;

@@ -19,6 +19,7 @@
 //! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
 //! * [`Tenants`]: a database for each tenant. [`Databases`] and [`attach_stored`] are its parts.
+//! * `Databases::libsql_router`, with the feature `libsql`: SQL over HTTP, for services in other languages.
 //! * [`Options`]: the limits.
 //! * `docs/sqlite-drivers.md` in the repository: a recipe for each driver. See also `docs/sql/port-a-service.md`,
 //!   `docs/sql/caches-and-feeds.md` and `docs/reference/sqlite-differences.md`.
@@ -37,6 +38,7 @@
 // transfer/       import and export
 // handle/         `DatabaseFile`, with its middleware, caches and feeds
 // shell/          answers `slimcluster sql`
+// libsql/         answers the clients of libSQL, with the feature `libsql`
 // direct          all that this crate shares with `slimcluster-sqlite`
 // interleavings/  a test of real SQLite in random orders of events
 //
@@ -53,6 +55,8 @@ mod ffi;
 mod handle;
 #[cfg(test)]
 mod interleavings;
+#[cfg(feature = "libsql")]
+mod libsql;
 mod mutants;
 mod os;
 mod replica;

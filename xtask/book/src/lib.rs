@@ -15,6 +15,8 @@ mod default_members {
     mod caches_and_feeds {}
     #[doc = include_str!("../../../docs/sql/tenants.md")]
     mod tenants {}
+    #[doc = include_str!("../../../docs/sql/other-languages.md")]
+    mod other_languages {}
     #[doc = include_str!("../../../docs/sql/port-a-service.md")]
     mod port_a_service {}
     #[doc = include_str!("../../../docs/sqlite-drivers.md")]

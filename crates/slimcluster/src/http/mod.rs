@@ -64,7 +64,9 @@ mod tests;
 
 pub(crate) use forwarding::cancellation::Cancellations;
 pub(crate) use forwarding::probes::Probes;
+pub(crate) use forwarding::silence;
 pub use forwarding::to_leader::{DelegateToLeader, DelegateToLeaderService};
 pub use forwarding::to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
 pub use limit::{LimitRequests, LimitRequestsService};
+pub(crate) use routes::database_tokens;
 pub(crate) use routes::{OpsPort, Tokens};

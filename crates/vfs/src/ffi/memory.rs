@@ -18,11 +18,16 @@ struct Allocator {
     size: unsafe extern "C" fn(*mut c_void) -> c_int,
 }
 
+/// Gets the missing bytes, and returns those that it grants.
+type Lender<'a> = dyn Fn(u64) -> u64 + 'a;
+
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
 
 thread_local! {
     /// The bytes that SQLite may still take on this thread. `None` within the program's own statements.
     static BUDGET: Cell<Option<i64>> = const { Cell::new(None) };
+    /// Raises a budget that is used up. See `with_lender`.
+    static LENDER: Cell<Option<*const Lender<'static>>> = const { Cell::new(None) };
 }
 
 /// Makes [`set_room`] work. Returns false if the program has used SQLite before the first call.
@@ -52,6 +57,23 @@ pub fn set_room(bytes: Option<i64>) -> Option<i64> {
     BUDGET.replace(bytes)
 }
 
+/// Runs `work` with a budget that begins empty, and that `lend` raises on demand. Also returns the budget that is left.
+#[cfg(feature = "libsql")]
+pub(crate) fn with_lender<T>(lend: &Lender<'_>, work: impl FnOnce() -> T) -> (T, u64) {
+    struct Lifts;
+    impl Drop for Lifts {
+        fn drop(&mut self) {
+            LENDER.set(None);
+            BUDGET.set(None);
+        }
+    }
+    let _lifts = Lifts;
+    // SAFETY: this changes only the lifetime, and `Lifts` removes the pointer before that ends.
+    LENDER.set(Some(unsafe { std::mem::transmute::<*const Lender<'_>, *const Lender<'static>>(lend) }));
+    BUDGET.set(Some(0));
+    (work(), BUDGET.get().unwrap_or(0).cast_unsigned())
+}
+
 /// The memory of all connections of the process.
 pub fn memory_used() -> i64 {
     // SAFETY: The function only reads a counter.
@@ -61,11 +83,17 @@ pub fn memory_used() -> i64 {
 /// Takes `bytes` from the budget, and returns false if it is too small. A negative number gives memory back.
 fn charge(bytes: c_int) -> bool {
     let Some(room) = BUDGET.get() else { return true };
-    let fits = room >= i64::from(bytes);
-    if fits {
-        BUDGET.set(Some(room - i64::from(bytes)));
+    let mut left = room - i64::from(bytes);
+    if left < 0
+        && let Some(lend) = LENDER.get()
+    {
+        // SAFETY: see `with_lender`.
+        left += unsafe { (*lend)(left.unsigned_abs()) }.cast_signed();
     }
-    fits
+    if left >= 0 {
+        BUDGET.set(Some(left));
+    }
+    left >= 0
 }
 
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {

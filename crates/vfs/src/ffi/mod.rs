@@ -1,7 +1,8 @@
 //! All calls from and to SQLite's C interface. The code here converts pointers and codes, and catches panics. All
 //! unsafe code of the crate is in this folder.
 //!
-//! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
+//! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others. Only the
+//! feature `libsql` needs 3.18.
 //!
 //! A *driver* is the program's SQLite library, such as sqlx. A *session* is the safe state behind the database file of
 //! one connection, and a *replica* is one database on this node. A *shared* database is a replicated one. A `Database`
@@ -11,7 +12,7 @@
 //! file), `hooks` (its callbacks), `veto` (turns a statement's false result into an error), `early_commit` (commits
 //! before the first row of `RETURNING`), `refusals` and `columns` (stop what cannot be made right), `wal_answers`,
 //! `private_fields` (all access to SQLite's private memory), `handle` (this crate's own connections), `operator` (that
-//! of a shell), `direct` (the VFS of `Database`), `memory` (limits the memory of statements in the shell and in
+//! of a shell), `client` (that of a client of libSQL), `direct` (the VFS of `Database`), `memory` (limits the memory of statements in the shell and in
 //! `Database`).
 //!
 //! # What the VFS assumes about SQLite
@@ -44,6 +45,8 @@
 //! that is later lost. A write with `RETURNING` commits after its last row, and should run in an explicit transaction
 //! (see `docs/reference/sqlite-differences.md`).
 
+#[cfg(feature = "libsql")]
+pub(crate) mod client;
 mod columns;
 mod direct;
 mod early_commit;
@@ -66,5 +69,7 @@ pub use direct::DIRECT_VFS;
 pub(crate) use handle::{Handle, SqliteError};
 pub use memory::{count_memory, memory_used, set_room};
 pub use operator::RawConnection;
-pub(crate) use operator::{Cell, OperatorConnection, Prepared, is_harmless_pragma};
+pub(crate) use operator::{Cell, OperatorConnection, Prepared, STACK_BYTES, is_harmless_pragma};
 pub(crate) use vfs::register;
+#[cfg(feature = "libsql")]
+pub(crate) use {memory::with_lender, operator::OWN_NAMES};

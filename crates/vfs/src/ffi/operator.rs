@@ -1,4 +1,4 @@
-//! The restricted connection on which `slimcluster sql` runs the statements of an operator.
+//! The restricted connection for SQL from outside the program: that of `slimcluster sql`, and of libSQL's clients.
 //!
 //! SQLite's authorizer keeps the statements from reaching other files or changing settings of the process. Its progress
 //! handler cancels them.
@@ -14,8 +14,12 @@ use slimcluster_script::is_among;
 
 use super::handle::{Handle, SqliteError};
 use super::hooks::Hooks;
-use crate::session::Purpose;
+use crate::session::{Purpose, without_comments};
 
+/// The stack of a thread that runs such SQL. SQLite compiles nested SQL recursively. Only the used part takes memory.
+pub(crate) const STACK_BYTES: usize = 256 << 20;
+/// The names of the library's own tables and functions begin like this.
+pub(crate) const OWN_NAMES: &str = "slimcluster_";
 const STEPS_PER_CANCEL_CHECK: c_int = 1_000;
 /// With an argument, these pragmas only read, or change the database or this connection.
 const PRAGMAS: &str = "analysis_limit application_id auto_vacuum case_sensitive_like defer_foreign_keys \
@@ -26,11 +30,15 @@ const PRAGMAS: &str = "analysis_limit application_id auto_vacuum case_sensitive_
 /// The restrictions hold until this value is dropped.
 pub(crate) struct OperatorConnection<'a> {
     handle: &'a Handle,
-    callbacks: Rc<Callbacks<'a>>,
+    pub(super) callbacks: Rc<Callbacks<'a>>,
 }
 
-struct Callbacks<'a> {
-    should_cancel: &'a dyn Fn() -> bool,
+pub(super) struct Callbacks<'a> {
+    should_cancel: Option<&'a dyn Fn() -> bool>,
+    /// No statement or trigger may change the rows of the library's tables.
+    pub protects_own_tables: cell::Cell<bool>,
+    /// A statement may have left state in the connection: a temporary table, an attached one, or a pragma.
+    pub has_private_state: cell::Cell<bool>,
     skips_authorizer: cell::Cell<bool>,
     /// The authorizer notes the table of a `DROP TABLE` here, while SQLite compiles it.
     dropped_table: RefCell<Option<String>>,
@@ -40,8 +48,8 @@ struct Callbacks<'a> {
 pub struct RawConnection<'a>(&'a Handle);
 
 pub(crate) struct Prepared<'a> {
-    statement: *mut sqlite3_stmt,
-    connection: &'a Handle,
+    pub(super) statement: *mut sqlite3_stmt,
+    pub(super) connection: &'a Handle,
 }
 
 /// One value of a row, or one parameter.
@@ -61,16 +69,24 @@ impl RawConnection<'_> {
 }
 
 impl<'a> OperatorConnection<'a> {
-    /// A statement ends as soon as `should_cancel` returns true.
-    pub fn new(handle: &'a Handle, value_bytes_max: u64, should_cancel: &'a dyn Fn() -> bool) -> Self {
-        let callbacks =
-            Rc::new(Callbacks { should_cancel, skips_authorizer: false.into(), dropped_table: None.into() });
+    /// A statement ends as soon as `should_cancel` returns true. That takes the progress handler from the veto, so
+    /// writes then wait for earlier commits.
+    pub fn new(handle: &'a Handle, value_bytes_max: u64, should_cancel: Option<&'a dyn Fn() -> bool>) -> Self {
+        let callbacks = Rc::new(Callbacks {
+            should_cancel,
+            protects_own_tables: false.into(),
+            has_private_state: false.into(),
+            skips_authorizer: false.into(),
+            dropped_table: None.into(),
+        });
         let state = Rc::as_ptr(&callbacks).cast_mut().cast();
         // SAFETY: the connection is open, and `drop` removes the callbacks.
         unsafe {
             sqlite3_limit(handle.0, SQLITE_LIMIT_LENGTH, value_bytes_max.try_into().unwrap_or(c_int::MAX));
             sqlite3_set_authorizer(handle.0, Some(authorize), state);
-            sqlite3_progress_handler(handle.0, STEPS_PER_CANCEL_CHECK, Some(on_progress), state);
+            if should_cancel.is_some() {
+                sqlite3_progress_handler(handle.0, STEPS_PER_CANCEL_CHECK, Some(on_progress), state);
+            }
         }
         OperatorConnection { handle, callbacks }
     }
@@ -151,7 +167,7 @@ impl<'a> OperatorConnection<'a> {
             self.handle.check(sqlite3_prepare_v2(self.handle.0, rest, -1, &mut prepared.statement, &mut rest))?;
             CStr::from_ptr(rest)
         };
-        let is_one = !prepared.statement.is_null() && rest.to_bytes().trim_ascii().is_empty();
+        let is_one = !prepared.statement.is_null() && without_comments(rest.to_bytes()).is_empty();
         if is_one {
             Ok(prepared)
         } else {
@@ -256,7 +272,7 @@ pub(crate) fn is_harmless_pragma(name: &str) -> bool {
 
 unsafe extern "C" fn on_progress(callbacks: *mut c_void) -> c_int {
     // SAFETY: see `OperatorConnection::new`.
-    unsafe { ((*callbacks.cast::<Callbacks<'_>>()).should_cancel)().into() }
+    unsafe { &*callbacks.cast::<Callbacks<'_>>() }.should_cancel.is_some_and(|should_cancel| should_cancel()).into()
 }
 
 unsafe extern "C" fn authorize(
@@ -264,16 +280,25 @@ unsafe extern "C" fn authorize(
     action: c_int,
     first: *const c_char,
     second: *const c_char,
-    _: *const c_char,
+    schema: *const c_char,
     _: *const c_char,
 ) -> c_int {
     // SAFETY: see `OperatorConnection::new`. SQLite passes null or C strings.
-    let (callbacks, first, second) = unsafe { (&*callbacks.cast::<Callbacks<'_>>(), text_of(first), text_of(second)) };
+    let (callbacks, [first, second, schema]) =
+        unsafe { (&*callbacks.cast::<Callbacks<'_>>(), [first, second, schema].map(|text| text_of(text))) };
     if action == SQLITE_DROP_TABLE {
         callbacks.dropped_table.replace(Some(lossy(first)));
     }
+    let changes_rows = matches!(action, SQLITE_INSERT | SQLITE_UPDATE | SQLITE_DELETE);
+    // A new temporary object counts too, because it is a row in the schema table of `temp`.
+    let sets_pragma = action == SQLITE_PRAGMA && second.is_some();
+    if action == SQLITE_ATTACH || sets_pragma || changes_rows && schema != Some(b"main") {
+        callbacks.has_private_state.set(true);
+    }
+    let is_own = |name: Option<&[u8]>| lossy(name).to_ascii_lowercase().starts_with(OWN_NAMES);
     let is_allowed = match action {
         _ if callbacks.skips_authorizer.get() => true,
+        _ if changes_rows && callbacks.protects_own_tables.get() && schema == Some(b"main") && is_own(first) => false,
         // `VACUUM` attaches a temporary file, which has no name.
         SQLITE_ATTACH => first == Some(b""),
         SQLITE_PRAGMA => {
@@ -281,7 +306,8 @@ unsafe extern "C" fn authorize(
             argument.is_none() || is_harmless_pragma(&lossy(pragma))
         }
         // Both functions can make the process run foreign code, and `sqlite_dbpage` writes raw pages.
-        SQLITE_FUNCTION => !is_among(&lossy(second), "fts3_tokenizer load_extension"),
+        SQLITE_FUNCTION => !is_among(&lossy(second), "fts3_tokenizer load_extension") && !is_own(second),
+        SQLITE_CREATE_VTABLE => !is_among(&lossy(second), "sqlite_dbpage"),
         SQLITE_INSERT | SQLITE_UPDATE => !is_among(&lossy(first), "sqlite_dbpage"),
         _ => true,
     };
@@ -294,7 +320,7 @@ fn lossy(text: Option<&[u8]>) -> String {
 
 /// # Safety
 /// `text` is null, or a C string that outlives the result.
-unsafe fn text_of<'a>(text: *const c_char) -> Option<&'a [u8]> {
+pub(super) unsafe fn text_of<'a>(text: *const c_char) -> Option<&'a [u8]> {
     // SAFETY: see above.
     (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) }.to_bytes())
 }

@@ -125,8 +125,28 @@ impl Databases {
         })
     }
 
+    /// An API token that opens only the present database with this name.
+    #[cfg(feature = "libsql")]
+    pub(crate) async fn sign_token(&self, name: &str, may_write: bool) -> Result<String, Error> {
+        let creation = self.open(name).await?.replica.creation();
+        let token = slimcluster::internal::DatabaseToken { database: name, creation, may_write }.sign(&self.cluster);
+        let reason = "a token is derived from the cluster key: set SLIMCLUSTER_KEY to the output of `slimcluster key`";
+        token.ok_or_else(|| Error::Setting(reason.to_owned()))
+    }
+
+    #[cfg(feature = "libsql")]
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// A handle that does not keep the node running.
+    #[cfg(feature = "libsql")]
+    pub(crate) fn unowned(&self) -> Self {
+        Databases { cluster: self.cluster.unowned(), ..self.clone() }
+    }
+
     /// The database with this name, as far as this node has applied the log.
-    pub(super) fn find(&self, name: &str) -> Option<DatabaseFile> {
+    pub(crate) fn find(&self, name: &str) -> Option<DatabaseFile> {
         let is_ordinary = || stored::ordinary_names(&self.cluster).iter().any(|known| known == name);
         let replica = if !self.catalog.is_in_force() && is_ordinary() {
             let attached = self.catalog.add_stored(name).and_then(|it| self.node.attach(it, Default::default()).ok());
@@ -145,7 +165,7 @@ impl Databases {
         })
     }
 
-    pub(super) fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 

@@ -24,10 +24,15 @@ pub(crate) struct Background {
 
 impl Background {
     pub fn start() -> Result<Arc<Self>, Error> {
+        Background::start_with(|threads| threads.thread_name("vfs-disk"))
+    }
+
+    /// `configure` sets up the threads for blocking work.
+    pub fn start_with(configure: fn(&mut Builder) -> &mut Builder) -> Result<Arc<Self>, Error> {
         let (_alive, dropped) = oneshot::channel();
         let (started, has_started) = std::sync::mpsc::channel();
         // The thread builds the runtime, because no async code may drop one.
-        let run = move || match Builder::new_current_thread().enable_time().thread_name("vfs-disk").build() {
+        let run = move || match configure(Builder::new_current_thread().enable_time()).build() {
             Ok(runtime) => {
                 let _ = started.send(Ok(runtime.handle().clone()));
                 let _ = runtime.block_on(dropped);

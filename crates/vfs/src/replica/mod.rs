@@ -34,6 +34,8 @@ mod signals;
 mod standing;
 mod tasks;
 
+#[cfg(feature = "libsql")]
+pub(crate) use background::Background;
 pub(crate) use background::block_on;
 pub(crate) use changes::ChangeQueue;
 pub(crate) use feeds::Feeds;

@@ -202,6 +202,12 @@ impl Replica {
         self.slot.as_ref().is_some_and(Slot::is_removed)
     }
 
+    /// Tells this database from a later one with its name. It is 0 for one that is older than the catalog.
+    #[cfg(feature = "libsql")]
+    pub fn creation(&self) -> u64 {
+        self.slot.as_ref().and_then(Slot::creation).unwrap_or(0)
+    }
+
     /// Rises when the content of the database may have been replaced.
     pub fn epoch(&self) -> u64 {
         self.signals.epoch.load(Ordering::SeqCst)

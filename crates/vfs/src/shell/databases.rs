@@ -33,6 +33,10 @@ pub(crate) async fn act(node: Arc<Node>, action: Action) -> Result<ActionAnswer>
         "list" => Ok(whole(&list(&node).await?)),
         "create" => Ok(databases(&node).await?.create(name).await.map(|_| logged("created"))?),
         "remove" => Ok(databases(&node).await?.remove(name).await.map(|()| logged("removed"))?),
+        #[cfg(feature = "libsql")]
+        scope @ ("token" | "read-token") => {
+            Ok(whole(&json!({ "token": databases(&node).await?.sign_token(name, scope == "token").await? })))
+        }
         "export" => export(find(&node, name).await?).await,
         _ => {
             let replica = find(&node, name).await?;

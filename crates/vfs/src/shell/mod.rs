@@ -11,6 +11,7 @@
 //! | `check-vacuum` | nothing | an error if `VACUUM` may not fit |
 //! | `list`, with any name | nothing | only a line with a list of `{"name": .., "bytes": N}` |
 //! | `create`, `remove` | nothing | only `{"created": NAME}` or `{"removed": NAME}` |
+//! | `token`, `read-token` | nothing | only `{"token": ..}`, for libSQL's clients |
 //! | `export` | nothing | only a line `{"bytes": N}`, and then a SQLite file |
 //!
 //! The statements may follow a line `{"shell": ..}`, with the fields of `steps::RequestOptions`. The last line of an
@@ -20,11 +21,12 @@
 //! a person types or an upload arrives.
 //!
 //! Reading order: `databases`, `request`, `steps` (its lines), `connections` (between requests), `script` (all
-//! statements), `runner` (one of them), `tally` (counts rows), `output`, `memory_budget`, `error`, `table`,
+//! statements), `runner` (one of them), `drop_guard`, `tally` (counts rows), `output`, `memory_budget`, `error`, `table`,
 //! `reused_keys`.
 
 mod connections;
 mod databases;
+pub(crate) mod drop_guard;
 mod error;
 mod memory_budget;
 mod output;

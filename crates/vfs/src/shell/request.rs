@@ -21,14 +21,14 @@ use super::steps::{RequestOptions, Steps};
 use super::tally::Tally;
 use super::{output, table};
 use crate::base::address::Reads;
+use crate::ffi::STACK_BYTES;
 use crate::replica::Replica;
 use crate::session::Journal;
 use crate::{Cause, Error, transfer};
 
 /// The version of the protocol, in the last line of each answer.
 const VERSION: u32 = 2;
-/// SQLite compiles nested SQL recursively. Only the used part of a stack takes memory.
-const STACK_BYTES: usize = 256 << 20;
+
 /// The limit for the first line of a `table` request.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 /// The limit for the body of `check-import`.

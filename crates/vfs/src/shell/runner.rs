@@ -1,22 +1,13 @@
 //! Runs single statements of `slimcluster sql`: sends their rows, and counts their changes.
-//!
-//! It also refuses a `DROP TABLE` that would change the rows of other tables. With foreign keys on, SQLite deletes all
-//! rows of a table before it drops it. So the usual way to rebuild a table would silently empty its child tables.
 
 use libsqlite3_sys::SQLITE_CONSTRAINT;
-use slimcluster_script::{Connection, Kind, Refusal, Switch, begins_with, quoted};
+use slimcluster_script::{Connection, Kind, Refusal, Switch, begins_with};
 
+use super::drop_guard::DropGuard;
 use super::error::ShellError;
 use super::output::Output;
 use super::tally::{Rows, Tally};
 use crate::ffi::{Cell, OperatorConnection, Prepared};
-
-/// For each foreign key that reacts to deletes in `{table}`, a query that names its table if a row uses it.
-const QUERIES_FOR_CHILDREN: &str = r#"
-    SELECT printf('SELECT %Q FROM main."%w" WHERE "%w" NOT NULL', child.name, child.name, key."from")
-    FROM main.sqlite_master AS child, pragma_foreign_key_list(child.name, 'main') AS key, pragma_foreign_keys
-    WHERE foreign_keys AND child.type = 'table' AND key.seq = 0 AND key."table" = {table} COLLATE NOCASE
-    AND key.on_delete IN "#;
 
 pub(super) struct Runner<'a> {
     pub connection: &'a OperatorConnection<'a>,
@@ -26,14 +17,7 @@ pub(super) struct Runner<'a> {
     tally: &'a mut Tally,
     /// The last statement, which the next lines can repeat with other parameters.
     last: Option<Compiled<'a>>,
-    /// These do no harm if the next statements drop the child tables, too.
-    side_effects: Vec<DropSideEffect>,
-}
-
-/// Dropping the table `parent` changes rows of `child`, through foreign keys.
-struct DropSideEffect {
-    child: String,
-    parent: String,
+    drops: DropGuard,
 }
 
 struct Compiled<'a> {
@@ -45,7 +29,7 @@ struct Compiled<'a> {
 
 impl<'a> Runner<'a> {
     pub fn new(connection: &'a OperatorConnection<'a>, output: Output<'a>, tally: &'a mut Tally) -> Self {
-        Runner { connection, output, wants_vacuum: false, tally, last: None, side_effects: Vec::new() }
+        Runner { connection, output, wants_vacuum: false, tally, last: None, drops: DropGuard::default() }
     }
 
     /// Without `sql`, it repeats the last statement.
@@ -58,7 +42,9 @@ impl<'a> Runner<'a> {
             }
             self.last = None;
             let statement = self.connection.prepare(sql)?;
-            self.guard_children(sql)?;
+            if let Some(reason) = self.drops.objection(self.connection, sql)? {
+                return Err(ShellError::new(reason));
+            }
             let changes_rows = begins_with(sql, &["insert update delete replace with"]);
             self.last = Some(Compiled { statement, kind, changes_rows });
         }
@@ -89,47 +75,6 @@ impl<'a> Runner<'a> {
             Kind::Commit | Kind::Rollback => self.own("PRAGMA defer_foreign_keys = OFF").map(drop),
             _ => Ok(()),
         }
-    }
-
-    /// Fails if a `DROP TABLE` changes rows of other tables. Within a transaction, that is tolerated while further
-    /// drops follow, because those may remove the changed tables.
-    fn guard_children(&mut self, sql: &str) -> Result<(), ShellError> {
-        if let Some(table) = self.connection.take_dropped_table() {
-            // A breadth-first search over the tables that `ON DELETE CASCADE` would empty.
-            let mut emptied = vec![table.clone()];
-            let mut next = 0;
-            while let Some(parent) = emptied.get(next).cloned() {
-                let changed = self.children(&parent, "('CASCADE', 'SET NULL', 'SET DEFAULT')")?;
-                self.side_effects
-                    .extend(changed.into_iter().map(|child| DropSideEffect { child, parent: table.clone() }));
-                let mut further = self.children(&parent, "('CASCADE')")?;
-                further.retain(|child| !emptied.contains(child));
-                emptied.extend(further);
-                next += 1;
-            }
-            // Changes to the table that is dropped now no longer matter.
-            self.side_effects.retain(|effect| effect.child != table);
-        }
-        let mut may_wait = begins_with(sql, &["drop"]) && self.connection.is_in_transaction();
-        for DropSideEffect { child, .. } in &self.side_effects {
-            // Its triggers could change further tables.
-            let triggers = "SELECT name FROM sqlite_master WHERE type = 'trigger' AND tbl_name COLLATE NOCASE = ";
-            may_wait &= self.connection.own(&(triggers.to_owned() + &quoted(child, '\'')), 1)?.is_empty();
-        }
-        match self.side_effects.first() {
-            Some(DropSideEffect { child, parent }) if !may_wait => Err(ShellError::new(format!(
-                "DROP TABLE {parent:?} would delete or change rows of {child:?}, by a foreign key. To keep them, \
-                     begin with `PRAGMA foreign_keys = OFF;`. Otherwise delete them first"
-            ))),
-            _ => Ok(()),
-        }
-    }
-
-    /// The tables with rows that refer to `table`, by a foreign key with one of these `ON DELETE` actions.
-    fn children(&self, table: &str, actions: &str) -> Result<Vec<String>, ShellError> {
-        let sql = QUERIES_FOR_CHILDREN.replace("{table}", &quoted(table, '\'')) + actions;
-        let queries = self.connection.own(&sql, usize::MAX)?;
-        Ok(queries.iter().map(|query| self.connection.own(query, 1)).collect::<Result<Vec<_>, _>>()?.concat())
     }
 }
 

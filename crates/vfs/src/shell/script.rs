@@ -71,7 +71,7 @@ impl Request<'_> {
             is_stuck.set(is_slow && self.replica.pages.figures().is_lock_awaited);
             is_stuck.get() || self.should_cancel()
         };
-        let connection = OperatorConnection::new(handle, self.budget.value_bytes_max(), &should_cancel);
+        let connection = OperatorConnection::new(handle, self.budget.value_bytes_max(), Some(&should_cancel));
         connection.enforce_foreign_keys(true)?;
         connection.fire_triggers(!no_triggers)?;
         let is_large = whole && !hold_writers && self.body.bytes >= LARGE_BYTES;

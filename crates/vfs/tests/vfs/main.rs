@@ -12,6 +12,8 @@ mod failures;
 mod files;
 mod hazards;
 mod late;
+#[cfg(feature = "libsql")]
+mod libsql;
 mod long_waits;
 mod migrations;
 mod own_request;

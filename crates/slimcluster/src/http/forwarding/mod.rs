@@ -19,6 +19,7 @@
 //!
 //! `optional` keeps a request on this node if the leader cannot take it. `origin` carries the client's address.
 //! `orphans` finishes handlers whose connection has gone, unless `cancellation` says that their client has left.
+//! `silence` is for extensions that pass requests on by messages.
 
 pub(super) mod cancellation;
 pub(super) mod delegate;
@@ -32,6 +33,7 @@ mod orphans;
 mod outgoing;
 mod payload;
 pub(super) mod probes;
+pub(crate) mod silence;
 pub(super) mod to_leader;
 pub(super) mod to_owner;
 mod tunnel;

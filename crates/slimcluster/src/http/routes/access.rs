@@ -24,6 +24,7 @@ use slimcluster_seal::Scope;
 use tower::Service;
 use tower::layer::layer_fn;
 
+use super::database_tokens::DatabaseToken;
 use super::local_clients::{header, is_direct, is_from_this_host};
 use super::ops_port::OnOpsPort;
 use crate::Cluster;
@@ -31,7 +32,7 @@ use crate::http::answers;
 use crate::settings::variables::{KEY, OPS, REQUIRE_TOKEN};
 
 /// A part of the path of each guarded route. The program may nest our routers under a prefix.
-const GUARDED_PATHS: [&str; 18] = [
+const GUARDED_PATHS: [&str; 21] = [
     "/admin/backup",
     "/admin/compact",
     "/admin/compare",
@@ -50,6 +51,9 @@ const GUARDED_PATHS: [&str; 18] = [
     "/v1/members",
     "/v1/queues",
     "/v1/watch",
+    "/v2/pipeline",
+    "/v3/cursor",
+    "/v3/pipeline",
 ];
 
 /// A kind of route.
@@ -73,6 +77,8 @@ pub(super) enum Denial {
     NotLocal,
     NoToken(Scope),
     WrongToken,
+    /// The token is limited to the SQL of this database.
+    OnlyDatabase(String),
     NarrowToken {
         has: Scope,
         needs: Scope,
@@ -91,8 +97,8 @@ impl Cluster {
     pub(in crate::http) fn is_authenticated_for_library(&self, request: &Request) -> bool {
         let path = request.uri().path();
         let is_within = |part: &&str| path.split(part).skip(1).any(|rest| rest.is_empty() || rest.starts_with('/'));
-        bearer(request).is_some_and(|given| self.tokens().scope_of(given).is_some())
-            && GUARDED_PATHS.iter().any(is_within)
+        let is_token = |given| self.tokens().scope_of(given).is_some() || DatabaseToken::read(self, given).is_some();
+        bearer(request).is_some_and(is_token) && GUARDED_PATHS.iter().any(is_within)
     }
 }
 
@@ -139,7 +145,11 @@ impl Access {
             return Err(if trusts_this_host { Denial::NotLocal } else { Denial::NoKey });
         }
         let needs = self.scope(cluster, request);
-        let has = tokens.scope_of(bearer(request).ok_or(Denial::NoToken(needs))?).ok_or(Denial::WrongToken)?;
+        let given = bearer(request).ok_or(Denial::NoToken(needs))?;
+        let has = tokens.scope_of(given).ok_or_else(|| match DatabaseToken::read(cluster, given) {
+            Some(token) => Denial::OnlyDatabase(token.database.to_owned()),
+            None => Denial::WrongToken,
+        })?;
         if has >= needs { Ok(()) } else { Err(Denial::NarrowToken { has, needs }) }
     }
 
@@ -159,13 +169,14 @@ impl Access {
 }
 
 /// RFC 9110, 11.1 and 11.4: the case of the scheme does not count, and several spaces may follow it.
-fn bearer(request: &Request) -> Option<&str> {
+pub(super) fn bearer(request: &Request) -> Option<&str> {
     let (scheme, given) = header(request, &AUTHORIZATION)?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| given.trim())
 }
 
-impl IntoResponse for Denial {
-    fn into_response(self) -> Response {
+impl Denial {
+    /// The status, the value of `WWW-Authenticate` if a token would help, and the text.
+    pub fn explain(self) -> (StatusCode, Option<String>, String) {
         let printed = |scope: Scope| match scope {
             Scope::Admin => "`slimcluster token` prints the token".to_owned(),
             _ => format!("`slimcluster token --scope {}` prints the token", scope.name()),
@@ -173,18 +184,18 @@ impl IntoResponse for Denial {
         // RFC 6750, 3.1.
         let (status, error, text) = match self {
             Denial::NoKey => {
-                let text = format_args!(
+                let text = format!(
                     "this needs an API token, which is derived from the cluster key: set {KEY} to the output of \
                      `slimcluster key`. If no proxy runs on this host, {REQUIRE_TOKEN}=false lets its clients in"
                 );
-                return answers::text(StatusCode::FORBIDDEN, text);
+                return (StatusCode::FORBIDDEN, None, text);
             }
             Denial::NotLocal => {
-                let text = format_args!(
+                let text = format!(
                     "without a key, only clients on the host of this node may do this, by 127.0.0.1 or localhost: set \
                      {KEY}"
                 );
-                return answers::text(StatusCode::FORBIDDEN, text);
+                return (StatusCode::FORBIDDEN, None, text);
             }
             Denial::NoToken(needs) => {
                 let mut text = format!("this needs the header `Authorization: Bearer TOKEN`; {}", printed(needs));
@@ -198,14 +209,25 @@ impl IntoResponse for Denial {
                 r#", error="invalid_token""#,
                 format!("this token does not belong to the key of the cluster; {}", printed(Scope::Admin)),
             ),
+            Denial::OnlyDatabase(name) => (
+                StatusCode::FORBIDDEN,
+                r#", error="insufficient_scope""#,
+                format!("this token opens only the database {name}, at /sql/{name}/"),
+            ),
             Denial::NarrowToken { has, needs } => (
                 StatusCode::FORBIDDEN,
                 r#", error="insufficient_scope""#,
                 format!("this token has the scope {}, and this needs {}; {}", has.name(), needs.name(), printed(needs)),
             ),
         };
-        let challenge = format!(r#"Bearer realm="slimcluster"{error}"#);
-        ([(WWW_AUTHENTICATE, challenge)], answers::text(status, text)).into_response()
+        (status, Some(format!(r#"Bearer realm="slimcluster"{error}"#)), text)
+    }
+}
+
+impl IntoResponse for Denial {
+    fn into_response(self) -> Response {
+        let (status, challenge, text) = self.explain();
+        (challenge.map(|challenge| [(WWW_AUTHENTICATE, challenge)]), answers::text(status, text)).into_response()
     }
 }
 

@@ -5,6 +5,7 @@
 //! * `admin`, `actions` and `backup` are for operators, and `api` is for services in other languages.
 //! * `other_nodes` fetches the status of other nodes, and passes commands on to them.
 //! * `access` authorizes requests to these routes, with the API tokens in `tokens`, or by `local_clients`.
+//!   `database_tokens` does so for SQL over HTTP.
 
 mod access;
 mod actions;
@@ -12,6 +13,7 @@ mod admin;
 mod api;
 mod backup;
 mod cluster_view;
+pub(crate) mod database_tokens;
 mod local_clients;
 mod ops;
 mod ops_port;

@@ -1,0 +1,16 @@
+//! Tells an extension that passes requests on by messages when a member no longer answers.
+
+use super::leader_view::LeaderSource;
+use super::locator::wait_until_stable;
+use crate::{Cluster, NodeId};
+
+/// Whether the member has not answered this node for about an election timeout.
+pub fn is_silent(cluster: &Cluster, member: NodeId) -> bool {
+    LeaderSource::link(cluster, member).is_silent
+}
+
+/// Ends when the member has stayed silent for half a second more, and does not lead. A leader that is only busy keeps
+/// its role.
+pub async fn lasting_silence(cluster: &Cluster, member: NodeId) {
+    wait_until_stable(|| is_silent(cluster, member) && cluster.leader().is_none_or(|leader| leader.id != member)).await;
+}
