@@ -254,7 +254,12 @@ impl Prepared<'_> {
                 SQLITE_BLOB => bytes(sqlite3_column_blob(statement, at).cast(), at).map(Cell::Blob),
                 _ => Ok(Cell::Null),
             };
-            (0..sqlite3_data_count(statement)).map(cell).collect()
+            // `collect` into a `Result` would not know the length.
+            let mut cells = Vec::with_capacity(sqlite3_data_count(statement) as usize);
+            for at in 0..sqlite3_data_count(statement) {
+                cells.push(cell(at)?);
+            }
+            Ok(cells)
         }
     }
 }

@@ -88,6 +88,10 @@ impl Answer {
             Cell::Text(bytes) => {
                 self.push(r#"{"type":"text","value":"#);
                 match str::from_utf8(bytes) {
+                    Ok(text) if needs_no_escape(bytes) => {
+                        self.push("\"").write_all(text.as_bytes())?;
+                        self.push("\"");
+                    }
                     Ok(text) => serde_json::to_writer(&mut *self, text)?,
                     Err(_) => serde_json::to_writer(&mut *self, &String::from_utf8_lossy(bytes))?,
                 }
@@ -143,4 +147,9 @@ impl AsRef<[u8]> for Answer {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
+}
+
+/// Unlike the loop of serde_json, this one has no branch, so the compiler checks many bytes at once.
+fn needs_no_escape(text: &[u8]) -> bool {
+    !text.iter().fold(false, |found, &byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }

@@ -109,7 +109,7 @@ impl Server {
         let leader = || cluster.leader().filter(|leader| !leader.is_self && !is_silent(cluster, leader.id));
         let node = owner.or_else(|| Some(leader().filter(|_| call.caller.may_write && pipeline.may_write())?.id));
         if let Some(node) = node.filter(|node| *node != cluster.node_id()) {
-            match self.pass_on(node, call, body, share).await {
+            match Box::pin(self.pass_on(node, call, body, share)).await {
                 Ok(reply) => return reply,
                 Err(Unsent) if owner.is_some() => return Err(SqlError::expired()),
                 Err(Unsent) => {}
@@ -139,8 +139,8 @@ impl Server {
         }
         let message = format!("no database is named {:?}: `slimcluster databases create` adds one", call.database);
         let not_found = SqlError::new("DATABASE_NOT_FOUND", message).with_status(StatusCode::NOT_FOUND);
-        match self.databases.open(&call.database).await {
-            Ok(db) if is_meant(&db.replica) => self.confirm(&db.replica, call, &pipeline, None).await,
+        match Box::pin(self.databases.open(&call.database)).await {
+            Ok(db) if is_meant(&db.replica) => Box::pin(self.confirm(&db.replica, call, &pipeline, None)).await,
             Ok(_) => {
                 let message =
                     "this token belongs to a removed database: `slimcluster databases token` prints a new one";
@@ -175,7 +175,7 @@ impl Server {
             replica.run_request(Reads::Linearizable, work).await
         } else if call.caller.may_write && pipeline.may_write() {
             replica.are_writes_forwarded.send_if_modified(|are_forwarded| !std::mem::replace(are_forwarded, true));
-            replica.run_writing_request(work).await
+            Box::pin(replica.run_writing_request(work)).await
         } else {
             replica.run_request(Reads::PerRequest, work).await
         };

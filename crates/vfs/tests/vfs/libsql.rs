@@ -7,7 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use serde_json::{Value, json};
 use slimcluster::testing::TestCluster;
-use slimcluster::{Cluster, ClusterBuilder};
+use slimcluster::{Cluster, ClusterBuilder, Raft};
 use slimcluster_harness::eventually;
 use slimcluster_vfs::{DatabaseFile, Databases, Options};
 use tower::ServiceExt as _;
@@ -35,7 +35,9 @@ async fn start(count: usize, hold_max: Duration) -> TestCluster<Node> {
         let shop = Options::default().hold_max(hold_max).attach(&node, "shop").await?;
         Ok(Node { routes: databases.libsql_router(), databases, shop })
     };
-    let settings = |_, node: ClusterBuilder| node.key(KEY).require_token(true);
+    // A write is unknown if its leader changes, which a busy machine must not cause.
+    let patient = move || Raft::nodes(count).election_timeout(Duration::from_secs(2)..Duration::from_secs(3));
+    let settings = move |_, node: ClusterBuilder| node.key(KEY).require_token(true).consensus(patient());
     let test = TestCluster::start_with(count, settings, setup).await.unwrap();
     run(&connect(&test[0].shop), "CREATE TABLE t (a UNIQUE)");
     test
