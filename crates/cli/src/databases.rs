@@ -56,6 +56,8 @@ pub enum DatabaseCommand {
 pub struct Database {
     pub name: String,
     bytes: u64,
+    #[serde(skip_serializing)]
+    creation: u64,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -87,14 +89,15 @@ pub fn run(node: &Node, command: DatabaseCommand, as_json: bool) -> Result<Vec<u
         }
         DatabaseCommand::Create { name } => change("create", &name, "created").map(|_| ("created", name))?,
         DatabaseCommand::Remove { name, yes } => {
-            ask(node, &name, "deletes", yes)?;
-            change("remove", &name, "removed").map(|_| ("removed", name))?
+            change("remove", &ask(node, &name, "deletes", yes)?, "removed").map(|_| ("removed", name))?
         }
         DatabaseCommand::Export { name, file } => export(node, &name, &file).map(|()| ("exported", name))?,
         DatabaseCommand::Replace { name, file, yes } => {
             let file = open_database_file(&file)?;
-            ask(node, &name, "overwrites", yes)?;
-            Remote::open(node.clone(), Some(name.clone()), true, false)?.upload("replace", file)?.check()?;
+            let confirmed = ask(node, &name, "overwrites", yes)?;
+ let mut remote = Remote::open(node.clone(), Some(name.clone()), true, false)?;
+ remote.database = confirmed;
+ remote.upload("replace", file)?.check()?;
             ("replaced", name)
         }
     };
@@ -118,14 +121,16 @@ pub fn list(node: &Node) -> Result<Vec<Database>, Failure> {
     Ok(listed.map_err(|failure| failure.reason)?)
 }
 
-/// Lets the user confirm the loss of a database by typing its name.
-fn ask(node: &Node, name: &str, verb: &str, is_confirmed: bool) -> Result<(), Failure> {
-    let Some(Database { bytes, .. }) = list(node)?.into_iter().find(|database| database.name == name) else {
+/// Lets the user confirm the loss of a database by typing its name. Returns a name that means only this creation
+/// of it, because the user may take long.
+fn ask(node: &Node, name: &str, verb: &str, is_confirmed: bool) -> Result<String, Failure> {
+    let Some(Database { bytes, creation, .. }) = list(node)?.into_iter().find(|database| database.name == name) else {
         let remedy = "`slimcluster databases list` has the names, and `create` adds one";
         return Err(printable(&format!("no database is named {name:?}: {remedy}")).into());
     };
-    if is_confirmed {
-        return Ok(());
+    let confirmed = format!("{name}@{creation}");
+ if is_confirmed {
+ return Ok(confirmed);
     }
     let loss = format!("this {verb} the {} bytes of {name} in the cluster at {}", number(bytes), node.url());
     if !io::stdin().is_terminal() {
@@ -133,7 +138,7 @@ fn ask(node: &Node, name: &str, verb: &str, is_confirmed: bool) -> Result<(), Fa
     }
     eprint!("{loss}. Type its name to go on: ");
     match io::stdin().lines().next() {
-        Some(Ok(typed)) if typed.trim() == name => Ok(()),
+        Some(Ok(typed)) if typed.trim() == name => Ok(confirmed),
         _ => Err(format!("nothing has changed, because you did not type {name}").into()),
     }
 }

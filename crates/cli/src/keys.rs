@@ -76,6 +76,8 @@ struct LockView {
     remaining_ms: u64,
 }
 
+/// A node refuses a larger value.
+const VALUE_BYTES_MAX: u64 = 1 << 20;
 /// The most keys of one request.
 const PAGE_KEYS_MAX: usize = 1_000;
 /// A node sends a line every 15 s, even without changes.
@@ -104,7 +106,10 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
             let mut bytes = value.into_bytes();
             if bytes == b"-" {
                 bytes.clear();
-                io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read standard input: {error}"))?;
+                let read = io::stdin().take(VALUE_BYTES_MAX + 1).read_to_end(&mut bytes);
+                if read.map_err(|error| format!("cannot read standard input: {error}"))? as u64 > VALUE_BYTES_MAX {
+                    return Err(format!("the value has more than {VALUE_BYTES_MAX} bytes: store it elsewhere, or split it").into());
+                }
             }
             let ttl = ttl.map(|ttl| format!("ttl_ms={}", u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));
             write(node, "PUT", &key, ttl.into_iter().chain(condition(if_revision)), &bytes, as_json)

@@ -5,7 +5,7 @@ pub use slimcluster_core::machine::{CatalogCommand, CatalogReply, LISTED_MAX, ev
 
 pub use crate::base::logging::defer as defer_log;
 pub use crate::cluster::committed_log::{CommittedLog, LastRead, committed_log, last_read};
-pub use crate::cluster::for_extensions::{add_cache, descriptor_limit, machines_with, sql_cache_bytes};
+pub use crate::cluster::for_extensions::{add_cache, descriptor_limit, free_memory, machines_with, sql_cache_bytes};
 pub use crate::cluster::format::{has_format_6, nodes_before_format_10, use_format_6};
 pub use crate::disk::catalog::{Catalog, ListableMachine, Slot, ended};
 pub use crate::disk::handle::{latest_during, latest_leased, nodes_without, report_stuck};

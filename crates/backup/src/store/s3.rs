@@ -87,6 +87,22 @@ impl S3 {
         Ok(())
     }
 
+    /// Whether a listing proves that the object is missing. Ceph answers a read of such an object with 403, if the right
+    /// to list is limited to a prefix.
+    async fn is_unlisted(&self, path: &str) -> Result<bool> {
+        let folder = path.rsplit_once('/').map(|(folder, _)| Path::from(folder));
+        // The listing begins after this path, which sorts just before the object.
+        let before = Path::from(path.get(..path.len().saturating_sub(1)).unwrap_or_default());
+        let (mut listed, path) = (self.store.list_with_offset(folder.as_ref(), &before), Path::from(path));
+        loop {
+            match with_timeout(&self.url, 0, listed.try_next()).await? {
+                Ok(Some(object)) if object.location < path => {}
+                Ok(next) => return Ok(next.is_none_or(|object| object.location != path)),
+                Err(_) => return Ok(false),
+            }
+        }
+    }
+
     /// Runs `attempt`, and retries transient failures as the policy allows. The outer error of `attempt` is a timeout,
     /// and the inner one comes from the client.
     async fn with_retries<T>(&self, attempt: impl AsyncFn() -> Result<Result<T, Error>>) -> Result<T> {
@@ -95,18 +111,19 @@ impl S3 {
             // Retry a timeout once under every policy, so that one dead connection does not end a long backup.
             let answer = match attempt().await {
                 Err(_) => attempt().await,
-                answer => answer,
+ Ok(Err(error)) if is_request_timeout(&error) => attempt().await,
+ answer => answer,
             };
-            let (status, error) = match answer {
+            // `None` for an error without an HTTP status: a timeout or a network error.
+ let (is_temporary, error) = match answer {
                 Ok(Ok(value)) => {
                     self.has_answered.store(true, Ordering::Relaxed);
                     return Ok(value);
                 }
-                Ok(Err(error)) => (status_of(&error), self.with_remedy(&error)),
+                Ok(Err(error)) => (is_transient(&error), self.with_remedy(&error)),
                 Err(timeout) => (None, timeout),
             };
-            // An error without an HTTP status is a timeout or a network error.
-            let may_retry = status.map_or(self.has_answered.load(Ordering::Relaxed), is_transient);
+            let may_retry = is_temporary.unwrap_or(self.has_answered.load(Ordering::Relaxed));
             if !may_retry {
                 return Err(error);
             }
@@ -147,7 +164,7 @@ impl TargetStore for S3 {
         Box::pin(self.with_retries(async move || {
             match with_timeout(&self.url, length, self.write(&Path::from(path), &payload)).await? {
                 // The store works, but refuses this write. The trait returns that as a value.
-                Err(error) if status_of(&error).is_some_and(|status| !is_transient(status)) => {
+                Err(error) if is_transient(&error) == Some(false) => {
                     Ok(Ok(Some(self.with_remedy(&error))))
                 }
                 answer => Ok(answer.map(|()| None)),
@@ -160,6 +177,7 @@ impl TargetStore for S3 {
             let found = match with_timeout(&self.url, 0, self.store.get(&Path::from(path))).await? {
                 Ok(found) => found,
                 Err(Error::NotFound { .. }) => return Ok(Ok(None)),
+ Err(error) if status_of(&error) == Some(403) && self.is_unlisted(path).await? => return Ok(Ok(None)),
                 Err(error) => return Ok(Err(error)),
             };
             let version = version(&found.meta);
@@ -212,8 +230,14 @@ fn status_of(error: &Error) -> Option<u16> {
     error.to_string().split_once("status code: ")?.1.get(..3)?.parse().ok()
 }
 
-fn is_transient(status: u16) -> bool {
-    matches!(status, 408 | 429 | 500 | 502..=504)
+/// `None` for an error without an HTTP status.
+fn is_transient(error: &Error) -> Option<bool> {
+    Some(matches!(status_of(error)?, 408 | 429 | 500 | 502..=504) || is_request_timeout(error))
+}
+
+/// S3 answers an upload that has stalled with this code, and the status 400.
+fn is_request_timeout(error: &Error) -> bool {
+    error.to_string().contains("<Code>RequestTimeout</Code>")
 }
 
 /// A checksum of the ETag, which shows that an object has changed. The quotes are removed, because some servers send
@@ -250,6 +274,14 @@ mod tests {
 
     /// Refuses each request whose head lacks `needed`. Returns its URL, and the heads.
     fn server(needed: &'static str, reason: &'static str) -> (String, Receiver<String>) {
+        server_with(move |head| {
+            let body = format!("<Error><Code>InvalidRequest</Code><Message>{reason}</Message><Id>7</Id></Error>");
+            (if head.contains(needed) { 200 } else { 400 }, body)
+        })
+    }
+
+    /// `answer` gives the status and the body for the head of a request.
+    fn server_with(mut answer: impl FnMut(&str) -> (u16, String) + Send + 'static) -> (String, Receiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (sender, heads) = channel();
@@ -257,14 +289,36 @@ mod tests {
             for mut client in listener.incoming().flatten() {
                 let lines = BufReader::new(&client).lines().map(Result::unwrap);
                 let head: String = lines.take_while(|line| !line.is_empty()).collect();
-                let status = if head.contains(needed) { 200 } else { 400 };
-                sender.send(head).unwrap();
-                let body = format!("<Error><Code>InvalidRequest</Code><Message>{reason}</Message><Id>7</Id></Error>");
+                let (status, body) = answer(&head);
+ sender.send(head).unwrap();
                 let answer = format!("HTTP/1.1 {status} X\r\netag: 1\r\nconnection: close\r\n\r\n{body}");
                 client.write_all(answer.as_bytes()).unwrap();
             }
         });
         (url, heads)
+    }
+
+    #[tokio::test]
+    async fn a_denied_object_is_missing_only_if_a_listing_lacks_it() {
+        let object = "<Key>shop/log/b</Key><Size>1</Size><LastModified>2027-01-01T00:00:00Z</LastModified>";
+        let (url, _heads) = server_with(move |head| match head.contains("prefix=shop%2Flog") {
+            true => (200, format!("<ListBucketResult><Contents>{object}</Contents></ListBucketResult>")),
+            false => (403, "<Error><Code>AccessDenied</Code></Error>".to_owned()),
+        });
+        let store = store(&[("AWS_ENDPOINT_URL", &url)]).unwrap();
+        assert_eq!([store.get("log/a").await, store.get("log/c").await], [Ok(None), Ok(None)]);
+        for path in ["log/b", "unlistable/a"] {
+            assert!(store.get(path).await.unwrap_err().to_string().contains("AccessDenied"), "{path}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_upload_that_the_store_has_timed_out_is_repeated() {
+        let mut statuses = [400, 200].into_iter().cycle();
+        let body = "<Error><Code>RequestTimeout</Code></Error>";
+        let (url, heads) = server_with(move |_| (statuses.next().unwrap(), body.to_owned()));
+        assert_eq!(store(&[("AWS_ENDPOINT_URL", &url)]).unwrap().put("a", Vec::new()).await, Ok(()));
+        assert_eq!(heads.try_iter().count(), 2);
     }
 
     #[tokio::test]

@@ -3,12 +3,10 @@
 
 use slimcluster_script::{is_among, quoted};
 
-use super::csv_rows::{Field, SEPARATORS};
+use super::csv_rows::{Field, NULL_MARK, SEPARATORS};
 use super::remote::Cell;
 
-/// The output puts this marker at the beginning of a row that has only `NULL`s. Without it, an import would skip the
-/// row, like the empty rows that spreadsheets save.
-pub const NULL_ROW: &str = "\\N";
+
 /// The declared types that mean a number, separated by spaces.
 const NUMERIC_TYPES: &str =
     "int integer tinyint smallint mediumint bigint serial bigserial numeric decimal number money";
@@ -39,7 +37,7 @@ impl ColumnType {
         }
     }
 
-    fn is_numeric(self) -> bool {
+    pub fn is_numeric(self) -> bool {
         !matches!(self, ColumnType::Text | ColumnType::Any)
     }
 
@@ -115,7 +113,7 @@ impl ColumnType {
 }
 
 pub fn needs_quotes(text: &str) -> bool {
-    let is_special = text.trim().is_empty() || text == NULL_ROW || blob(text).is_some();
+    let is_special = text.trim().is_empty() || text == NULL_MARK || text == "NULL" || text.starts_with("\\x") || blob(text).is_some();
     is_special || text.contains(SEPARATORS) || text.contains(['"', '\r', '\n'])
 }
 
@@ -137,8 +135,11 @@ fn begins_with_date(text: &str) -> bool {
 
 /// The hexadecimal digits of a blob literal, such as `x'00ff'`.
 fn blob(text: &str) -> Option<&str> {
-    let hex = text.strip_prefix("x'")?.strip_suffix('\'')?;
-    (hex.len().is_multiple_of(2) && hex.bytes().all(|it| it.is_ascii_hexdigit())).then_some(hex)
+    text.strip_prefix("x'")?.strip_suffix('\'').filter(|hex| is_hex(hex))
+}
+
+pub fn is_hex(digits: &str) -> bool {
+    digits.len().is_multiple_of(2) && digits.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// Only the form in which the shell prints a number counts, so `007` and `1.50` stay texts.

@@ -9,9 +9,31 @@ pub const SEPARATORS: [char; 4] = ['\t', ',', ';', '|'];
 /// one cell, which then ends with this text.
 const SENTINEL: &str = "\0end";
 
+/// An unquoted field with this text is `NULL`, as in the exports of PostgreSQL and MySQL.
+pub const NULL_MARK: &str = "\\N";
+
 pub struct Field {
     pub text: String,
     pub is_quoted: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct Dialect {
+    pub separator: char,
+    /// The text format of PostgreSQL and MySQL, which has backslashes instead of quotes.
+    pub has_escapes: bool,
+}
+
+impl Dialect {
+    pub fn plain(separator: char) -> Self {
+        Dialect { separator, has_escapes: false }
+    }
+
+    /// Only its `NULL`s tell the text format from the tabs of a spreadsheet.
+    pub fn of(text: &str, separator: char) -> Self {
+        let has_escapes = separator == '\t' && text.contains(NULL_MARK) && text.split(['\t', '\r', '\n']).any(|cell| cell == NULL_MARK);
+        Dialect { separator, has_escapes }
+    }
 }
 
 /// Takes the separator from the header line. If that has several candidates, the one wins that gives all rows the same
@@ -27,7 +49,7 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
             row.as_ref().is_ok_and(|(_, it)| it.iter().all(|it| it.text.trim().is_empty()))
         };
         let mut widths =
-            rows_of(text, *separator).filter(|row| !is_blank(row)).map(|row| row.ok().map(|it| it.1.len()));
+            rows_of(text, Dialect::of(text, *separator)).filter(|row| !is_blank(row)).map(|row| row.ok().map(|it| it.1.len()));
         widths.next().is_some_and(|first| first.is_some() && widths.all(|width| width == first))
     };
     match candidates[..] {
@@ -52,15 +74,15 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
 }
 
 /// The fields of each row, with its line.
-pub fn rows_of(text: &str, separator: char) -> impl Iterator<Item = Result<(u64, Vec<Field>), String>> {
+pub fn rows_of(text: &str, Dialect { separator, has_escapes }: Dialect) -> impl Iterator<Item = Result<(u64, Vec<Field>), String>> {
     let first = text.split(['\r', '\n']).find(|line| !line.is_empty()).unwrap_or_default();
     let input = text.as_bytes().chain(&b"\n"[..]).chain(SENTINEL.as_bytes());
     let reader =
-        csv::ReaderBuilder::new().has_headers(false).flexible(true).delimiter(separator as u8).from_reader(input);
+        csv::ReaderBuilder::new().has_headers(false).flexible(true).quoting(!has_escapes).delimiter(separator as u8).from_reader(input);
     // Excel names the separator in a line of its own.
     let records = reader.into_records().skip(usize::from(first == format!("sep={separator}")));
-    records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == SENTINEL)).map(|record| {
-        let record = record.map_err(|error| error.to_string())?;
+    records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == SENTINEL)).map(move |record| {
+ let record = record.map_err(|error| error.to_string())?;
         // The position of a record lies before the line breaks that precede it.
         let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
         let rest = text.get(start..).unwrap_or_default();
@@ -69,10 +91,24 @@ pub fn rows_of(text: &str, separator: char) -> impl Iterator<Item = Result<(u64,
         if record.as_slice().ends_with(SENTINEL) {
             return Err(format!("line {line} opens a quote that never closes: check that the file is whole"));
         }
+        if has_escapes {
+            return Ok((line, record.iter().map(unescaped).collect()));
+        }
         let stray =
             || format!("line {line} has text after a closing quote: quote the whole cell, and double its quotes");
         Ok((line, fields_of(&record, raw).ok_or_else(stray)?))
     })
+}
+
+/// A field of the text format. It counts as quoted if it must not be taken for `NULL`.
+fn unescaped(raw: &str) -> Field {
+    let (mut text, mut rest) = (String::with_capacity(raw.len()), raw.chars());
+    while let Some(next) = rest.next() {
+        let escaped = if next == '\\' && raw != NULL_MARK { rest.next() } else { None };
+        let meaning = escaped.and_then(|letter| "0bfnrtv".find(letter)).map(|at| b"\0\x08\x0c\n\r\t\x0b"[at].into());
+        text.push(meaning.or(escaped).unwrap_or(next));
+    }
+    Field { is_quoted: raw != NULL_MARK && (text.is_empty() || text == NULL_MARK || text == "NULL"), text }
 }
 
 /// The reader does not say which cells had quotes, and drops stray ones. So this compares with the raw text.
@@ -86,3 +122,10 @@ fn fields_of(record: &csv::StringRecord, mut raw: &str) -> Option<Vec<Field>> {
     };
     record.iter().map(cell).collect()
 }
+
+/// The number of fields up to the last non-empty one. Spreadsheets also save the empty cells to the right of the data,
+/// and below it.
+pub fn filled_length(fields: &[Field], quotes_all: bool) -> usize {
+    fields.iter().rposition(|it| (it.is_quoted && !quotes_all) || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
+}
+

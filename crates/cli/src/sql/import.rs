@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use slimcluster_script::{decode, is_among};
+use slimcluster_script::is_among;
 use ureq::SendBody;
 
-use super::csv_file;
+use super::{csv_file, text_file};
 use super::output::describe;
 use super::remote::{Cell, Part, Remote};
 use super::request::Request;
@@ -139,8 +139,7 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
         check_no_journal(&path.canonicalize().map_err(read_error)?)?;
         return Ok(Content::Database { table: table.map(str::to_owned) });
     }
-    file.read_to_end(&mut bytes).map_err(read_error)?;
-    let text = decode(bytes)?;
+    let text = text_file::read_rest(bytes, file)?;
     let is_csv = path.extension().is_some_and(|it| is_among(&it.to_string_lossy(), "csv tsv psv"));
     let table_of_file = if is_csv { path.file_stem().and_then(|stem| stem.to_str()) } else { None };
     if let Some(table) = table.or(table_of_file) {
@@ -159,7 +158,7 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
     normalize(items, true).map(Content::Script)
 }
 
-/// Imports single tables of a SQLite file. This program has no SQLite, so it uploads the file, and the node reads it.
+/// Imports single tables of a SQLite file. It uploads the file, and the node reads it.
 fn import_tables(remote: &Remote, file: File, tables: &TableOptions) -> Result<String, Failure> {
     let shell = json!({ "hold_writers": remote.holds_writers, "no_triggers": tables.no_triggers });
     // The body of the action `table` is one line of JSON with the options, followed by the SQLite file.

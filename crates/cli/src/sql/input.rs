@@ -1,7 +1,7 @@
 //! The entry point of `slimcluster sql`: its options, and its input. Statements come from an argument, from standard
 //! input, or from an interactive prompt with line editing and a history.
 
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,8 +9,9 @@ use std::sync::atomic::Ordering;
 use clap::Args;
 use rustyline::error::ReadlineError;
 use rustyline::{Behavior, Config, DefaultEditor};
-use slimcluster_script::{decode, is_complete};
+use slimcluster_script::is_complete;
 
+use super::text_file;
 use super::import::{Source, TableOptions};
 use super::output::Format;
 use super::remote::Remote;
@@ -63,18 +64,21 @@ pub struct Options {
     /// Imports a file: loads a SQLite file into an empty database, runs a SQL script, or inserts the rows of a CSV
     /// file.
     ///
-    /// Text files must be UTF-8, or UTF-16 with a byte order mark.
+    /// Text files must be UTF-8, or UTF-16 with a byte order mark, and have at most 4 GiB.
     ///
     /// Two kinds of dump cannot be imported, so import the original SQLite file instead: a dump with full-text search
     /// (FTS) tables from Python 3.10 or older, and a dump that calls unistr() if your service's SQLite is older than
     /// 3.50.
     ///
-    /// The first line of a CSV file must contain the column names. The import detects the separator from that line:
-    /// comma, semicolon, tab or |. It skips empty rows and generated columns. It also skips the unnamed index column
-    /// that pandas writes, if its row numbers have no gaps. The following rules for values also apply to --format csv.
+    /// A CSV file must begin with a header that contains the column names. A title above it is skipped if the table
+    /// exists. The import detects the separator from the header: comma, semicolon, tab or |. It skips empty rows and
+    /// generated columns. It also skips the unnamed index column that pandas writes, if its row numbers have no gaps.
+    /// The following rules for values also apply to --format csv.
     ///
-    /// NULL is an empty cell. A row with only NULLs begins with \N, so that the import does not skip it as empty. In a
-    /// NOT NULL text column, an empty cell is imported as an empty string.
+    /// NULL is an empty cell, or \N without quotes. A row with only NULLs begins with \N, so that the import does not
+    /// skip it as empty. In a NOT NULL text column, an empty cell is imported as an empty string. The word NULL without
+    /// quotes is NULL in a column of numbers or dates, or if the header is quoted. In a text column that may be NULL,
+    /// it is otherwise refused as ambiguous. A tab-separated file with a \N has the backslash escapes of PostgreSQL.
     ///
     /// Numbers look like -1234.5. A numeric column rejects 12,50. In a semicolon-separated file, it also rejects 1.234,
     /// because the point could be a thousands separator.
@@ -85,7 +89,7 @@ pub struct Options {
     /// Dates look like 2024-01-31. Other formats, such as 31/01/2024, are imported as text with a warning, because
     /// SQLite's date functions cannot read them.
     ///
-    /// Blobs look like x'00ff'.
+    /// Blobs look like x'00ff'. A BLOB column also accepts \x00ff.
     ///
     /// Text is quoted if it could be read as another type. The export puts an apostrophe before text in a numeric
     /// column, and before text that a spreadsheet would run as a formula. The import removes such an apostrophe,
@@ -110,17 +114,12 @@ pub fn run(options: Options) -> Result<(), Failure> {
         shell.remote.keeps_connection = true;
         run_interactive(&mut shell).map_err(|error| format!("the terminal does not work: {error}").into())
     } else {
-        shell.run_script(&options.sql.map_or_else(standard_input, Ok)?)
+        shell.run_script(&options.sql.map_or_else(text_file::read_standard_input, Ok)?)
     };
     result.and(shell.finish())
 }
 
-fn standard_input() -> Result<String, String> {
-    let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read standard input: {error}"))?;
-    // This accepts UTF-8, and UTF-16 with a byte order mark.
-    decode(bytes)
-}
+
 
 fn run_interactive(shell: &mut Shell) -> Result<(), ReadlineError> {
     let is_interrupted = Arc::clone(&shell.remote.is_interrupted);

@@ -11,7 +11,8 @@ use clap::ValueEnum;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::csv_cells::{ColumnType, NULL_ROW};
+use super::csv_cells::ColumnType;
+use super::csv_rows::NULL_MARK;
 use super::remote::{Cell, Part, Rows};
 use crate::text::{number, printable};
 
@@ -159,7 +160,7 @@ impl<W: Write> Printer<W> {
                 let types = self.types.iter().chain(std::iter::repeat(&ColumnType::Text));
                 let line = row.iter().zip(types).map(|(cell, kind)| as_csv(cell, *kind)).collect::<Vec<_>>().join(",");
                 // Mark a row of only `NULL`s, because an import would skip it as empty.
-                let mark = if row.iter().all(|cell| matches!(cell, Cell::Null)) { NULL_ROW } else { "" };
+                let mark = if row.iter().all(|cell| matches!(cell, Cell::Null)) { NULL_MARK } else { "" };
                 writeln!(self.out, "{mark}{}", safe(line))
             }
             Format::Line => {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use ureq::AsSendBody;
 
 use super::request::Request;
@@ -19,7 +19,7 @@ use super::script::Sql;
 use crate::databases;
 use crate::node::{Failure, Node};
 use crate::progress::follow;
-use crate::text::{line, mebibytes, printable, some_of};
+use crate::text::{mebibytes, printable, some_of};
 use crate::view::ClusterView;
 
 /// How often a request is repeated to find the node that has the shell's connection. Behind a load balancer, only some
@@ -100,8 +100,10 @@ pub struct Rows {
 }
 
 /// Adds one line to the body of a request.
-pub fn add_step(body: &mut Vec<u8>, step: &Value) {
-    body.extend(line(step));
+pub fn add_step(body: &mut Vec<u8>, step: &impl Serialize) {
+ // A vector takes all bytes, and a step has only texts as keys.
+ let _ = serde_json::to_writer(&mut *body, step);
+ body.push(b'\n');
 }
 
 impl Outcome {

@@ -1,13 +1,14 @@
 //! Parses the input of the SQL shell into *items*: statements, and dot commands as in `sqlite3`. It also reads the
 //! files that `.read` and `.import` name. Nothing runs yet, so a wrong dot command is found before any write.
 
-use std::path::Path;
+
 use std::rc::Rc;
 
 use clap::ValueEnum as _;
 use slimcluster::settings;
-use slimcluster_script::{Kind, decode, is_among, split};
+use slimcluster_script::{Kind,  is_among, split};
 
+use super::text_file;
 use super::import::Source;
 use super::output::{DisplayCommand, Format};
 
@@ -113,10 +114,7 @@ pub fn items_of(sql: Sql, depth: usize) -> Result<Vec<Item>, String> {
     }
 }
 
-pub fn read(path: &Path) -> Result<String, String> {
-    let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(decode);
-    text.map_err(|reason| format!("{}: {reason}", path.display()))
-}
+
 
 fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
     let Some(line) = sql.text.strip_prefix('.') else { return Ok(Vec::new()) };
@@ -136,7 +134,7 @@ fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
         ["indexes" | "indices", ..] => Item::List { what: "name", pattern, clause: "AND type = 'index' ORDER BY name" },
         ["schema", ..] => Item::List { what: "sql || ';'", pattern, clause: "ORDER BY rowid" },
         ["dump", ..] => Item::Dump(pattern),
-        ["read", file] => return parse(&read(&settings::path(file)?)?, Some(file.into()), depth + 1),
+        ["read", file] => return parse(&text_file::read_path(&settings::path(file)?)?, Some(file.into()), depth + 1),
         ["read", ..] => return Err("give .read FILE".to_owned()),
         ["mode", name, ..] if is_among(name, TABLE_MODES) => Item::Display(DisplayCommand::Format(Format::Table)),
         ["mode", name] if !is_among(name, "list tabs") => {

@@ -16,6 +16,8 @@ struct OpenTransaction {
     at: usize,
     /// The savepoints, if the first one has begun the transaction.
     savepoints: Option<Vec<String>>,
+    /// Only pragmas have followed its beginning.
+    has_only_pragmas: bool,
 }
 
 /// Returns the normalized items. An import is one transaction anyway, so it may have a stray `BEGIN` or `COMMIT`.
@@ -24,10 +26,13 @@ pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String>
     let mut open: Option<OpenTransaction> = None;
     let mut rest = items.into_iter();
     while let Some(item) = rest.next() {
-        // An import may still set `foreign_keys` directly after its `BEGIN`, so that place does not count as inside.
-        let is_within = open.as_ref().is_some_and(|open| !is_import || open.at + 1 < normalized.len());
+        // An import may still set `foreign_keys` among the pragmas after its `BEGIN`, as the output of `.recover` does.
+        let is_within = open.as_ref().is_some_and(|open| !is_import || !open.has_only_pragmas);
         if is_within && !matches!(item, Item::Quit) {
             check_inside_transaction(&item)?;
+        }
+        if let Some(open) = &mut open {
+            open.has_only_pragmas &= matches!(item.sql().map(|sql| &sql.kind), Some(Kind::Pragma(_) | Kind::Tuning));
         }
         let Item::Sql(sql) = &item else {
             normalized.push(item);
@@ -35,9 +40,9 @@ pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String>
         };
         let mut ends = false;
         match (&sql.kind, &mut open) {
-            (Kind::Begin, None) => open = Some(OpenTransaction { at: normalized.len(), savepoints: None }),
+            (Kind::Begin, None) => open = Some(OpenTransaction { at: normalized.len(), savepoints: None, has_only_pragmas: true }),
             (Kind::Savepoint(name), None) => {
-                open = Some(OpenTransaction { at: normalized.len(), savepoints: Some(vec![name.clone()]) });
+                open = Some(OpenTransaction { at: normalized.len(), savepoints: Some(vec![name.clone()]), has_only_pragmas: false });
                 normalized.push(Item::Sql(Sql { text: "BEGIN".to_owned(), kind: Kind::Begin, ..sql.clone() }));
             }
             (Kind::Begin, Some(_)) if !is_import => return Err(sql.refuse("a transaction is open already")),

@@ -22,7 +22,7 @@ use super::{AGENT, assert_says, output_of};
 /// The narrowest scope of each route. `open` needs no token.
 const SCOPES: &str = "
     open    GET /cluster/ui, GET /commands/{id}, GET /livez, GET /readyz, GET /v1/openapi.json
-    monitor GET /cluster, GET /cluster/live, GET /cluster/nodes, GET /metrics
+    monitor GET /cluster, GET /cluster/live, GET /cluster/nodes, GET /cluster/now, GET /metrics
     read    GET /v1/kv, GET /v1/kv/, GET /v1/kv/{*key}, GET /v1/leader, GET /v1/locks, GET /v1/members, GET /v1/watch
     read    GET /v1/queues, GET /v1/queues/{queue}, GET /v1/queues/{queue}/dead, GET /v1/queues/{queue}/jobs
     read    GET /v1/queues/{queue}/jobs/{id}

@@ -133,7 +133,11 @@ async fn an_import_is_whole_or_changes_nothing() {
         ("items.csv", b"name,\na,\nb,c\n", "line 3 has 2 cells"),
         ("new.csv", b"Prices\nname,price\na,1\n", "names 1. The first line is probably a title above the header"),
         ("new.csv", b"Prices,\n,\nname,price\na,1\n", "names 1. The first line is probably a title"),
-        ("items.csv", b"Prices\nname;price\na;1\n", "no column named \"Prices\". The first line is probably a title"),
+        ("items.csv", b"Prices\nname;cost\na;1\n", "no column named \"Prices\". The first line is probably a title"),
+        ("items.csv", b"Prices\n\nname,price\na,x\n", "line 4 has \"x\" in the numeric column"),
+        ("new.csv", b"name\nNULL\n", "line 2 has \"NULL\" in the column \"name\", which is ambiguous"),
+        ("items.csv", b"name,price\n\\N,1\n", "line 2: NOT NULL constraint failed"),
+        ("new.csv", "c,".repeat(50_000).as_bytes(), "the header names 50000 columns"),
         ("a.sql", b"INSERT INTO items (name) VALUES ('a');\r-- hides\rnonsense", "CR alone"),
         ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a');", "has no COMMIT"),
         ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a'); COMMIT;\nnonsense", "line 2: near"),
@@ -163,6 +167,28 @@ async fn an_import_is_whole_or_changes_nothing() {
     shell.run("plain --write --import", "old.db").unwrap();
     assert_says(shell.run("plain", "SELECT length(a) FROM t").unwrap(), "3000000");
     assert!(["plain", "shop"].iter().all(|name| shell.run(&format!("{name} --write --import"), "old.db").is_err()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_exports_of_other_programs_give_the_rows_of_a_clean_file() {
+    let shell = Shell::start().await;
+    shell.run("shop --write", "CREATE TABLE people (id INTEGER, name TEXT, left DATE, photo BLOB)").unwrap();
+    let expected = r#"[{"id":1,"name":"\"A\"\tb\\","left":null,"photo":{"hex":"00ff"}},{"id":null,"name":null,"left":"2024-01-31","photo":null}]"#;
+    for (program, name, content) in [
+        ("PostgreSQL", "people.tsv", "id\tname\tleft\tphoto\n1\t\"A\"\\tb\\\\\t\\N\t\\\\x00ff\n\\N\t\\N\t2024-01-31\t\\N\n"),
+        ("PostgreSQL as CSV", "people.csv", "id,name,left,photo\n1,\"\"\"A\"\"\tb\\\",\\N,\\x00ff\n\\N,\\N,2024-01-31,\n"),
+        ("phpMyAdmin", "people.csv", "\"id\",\"name\",\"left\",\"photo\"\n\"1\",\"\"\"A\"\"\tb\\\",NULL,x'00ff'\nNULL,NULL,\"2024-01-31\",NULL\n"),
+        ("a report", "people.csv", "People, by id;;;\r\n;;;\r\nID;Name;Left;Photo\r\n1;\"\"\"A\"\"\tb\\\";;x'00ff'\r\n;;2024-01-31;\r\n"),
+    ] {
+        shell.import(name, content).expect(program);
+        let rows = shell.run("shop --write --format=json", "SELECT * FROM people; DELETE FROM people").unwrap();
+        assert_says(rows.replace('\n', ""), expected);
+    }
+    let recovered = "BEGIN;\nPRAGMA writable_schema = on;\nPRAGMA foreign_keys = off;\nPRAGMA page_size = '4096';\n\
+                     CREATE TABLE bill (item REFERENCES item); CREATE TABLE item (id INTEGER PRIMARY KEY);\n\
+                     INSERT OR IGNORE INTO 'bill' VALUES (7); INSERT OR IGNORE INTO 'item' VALUES (7);\n\
+                     PRAGMA writable_schema = off;\nCOMMIT;";
+    assert_eq!(shell.import("recovered.sql", recovered).unwrap(), "rows imported: 2\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

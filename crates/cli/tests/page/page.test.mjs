@@ -1,8 +1,8 @@
 // Opens the page about a cluster of three copies of `jobs`, and kills its leader.
 import assert from 'node:assert/strict';
-import { createServer } from 'node:http';
+
 import test from 'node:test';
-import { PATIENCE, assertUsable, openPage, screenshot, sees, startCopies } from './setup.mjs';
+import { PATIENCE, assertUsable, openPage, press, screenshot, sees, startCopies } from './setup.mjs';
 
 test('an operator sees and changes the cluster', { timeout: 180_000 }, async t => {
   const { dev, address, leader } = await startCopies(t, 'jobs', 18_081, { SLIMCLUSTER_BUILD: '1.4.2', SLIMCLUSTER_ZONE: 'west' });
@@ -57,10 +57,11 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
 
   await t.test('with 600 tasks in a deployment, it has a filter and stays within two screens', async t => {
     const large = await context.newPage();
-    t.after(() => large.close());
+    t.after(() => large.unrouteAll({ behavior: 'ignoreErrors' }).then(() => large.close()));
     large.setDefaultTimeout(PATIENCE);
     large.on('pageerror', error => errors.push(error.message));
-    await large.goto(`${await serveEnlarged(t, address(own))}/cluster/ui`);
+    await large.route('**/cluster/now', async route => route.fulfill({ json: enlarged(await (await route.fetch()).json()) }).catch(() => {}));
+    await large.goto(`${address(own)}/cluster/ui`);
     const tasks = large.locator('#tasks tbody tr');
     await sees(large.locator('#tasks-count'), /^600 · 1 failed · 1 late$/);
     assert.match(await tasks.first().textContent(), /^customer-417.*last: <b>no<\/b>$/);
@@ -82,6 +83,26 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await filter.fill('');
     await large.setViewportSize({ width: 360, height: 900 });
     await assertUsable(large, '600 tasks on a phone');
+    assert(await large.locator('#schedules').evaluate(table => table.scrollWidth <= table.parentElement.clientWidth), 'the schedules are cut off');
+    assert(await large.locator('#schedules td').first().evaluate(cell => cell.clientWidth > 200), 'a name has too little room');
+  });
+
+  await t.test('the filter finds nodes and queues by their state, and tasks by their node', async () => {
+    const filter = page.getByRole('searchbox', { name: 'Filter' });
+    for (const [words, table, count] of [['leader', 'nodes', '1 of 3'], ['alive follower', 'nodes', '2 of 3'], [`n${own}`, 'nodes', '1 of 3'], ['dead', 'nodes', '0 of 3'], ['paused', 'table-queue', /^0 of/], ['active mails', 'table-queue', /^1 of/]]) {
+      await filter.fill(words);
+      await sees(page.locator(`#${table}-count`), count);
+    }
+    await filter.fill('');
+  });
+
+  await t.test('with six more tabs open, a button moves the leadership', async () => {
+    const tabs = await Promise.all(Array.from({ length: 6 }, () => context.newPage()));
+    await Promise.all(tabs.map(tab => tab.goto(`${address(own)}/cluster/ui`).then(() => sees(tab.getByRole('status'), 'works'))));
+    await press(page, `Make leader n${leader}`);
+    await sees(page.locator('#notice'), `n${leader} leads.`);
+    await sees(page.locator('#leader'), `n${leader}`);
+    await Promise.all(tabs.map(tab => tab.close()));
   });
 
   await t.test('the keyboard alone drains another node', async () => {
@@ -97,6 +118,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await page.keyboard.press('Tab');
     await page.keyboard.press('Enter');
     await sees(row('nodes', `n${leader}`), 'drained');
+    await sees(page.locator('#state.warn'), `drained: n${leader}`);
   });
 
   await t.test('it shows a schedule, and runs it now', async () => {
@@ -107,64 +129,40 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     assert.equal((await answered).status(), 200);
   });
 
-  await t.test('Enter in the field keeps the token, and Cancel does not', async () => {
-    const field = page.getByRole('dialog').getByLabel('Token');
-    const cancel = page.getByRole('button', { name: 'Cancel' });
-    for (const [token, end] of [['kept', () => field.press('Enter')], ['dropped', () => cancel.click()]]) {
-      await page.getByRole('button', { name: 'Operator token' }).click();
-      await page.evaluate(() => {
-        window.answered = new Promise(done => document.querySelector('dialog').addEventListener('close', () => done()));
-      });
-      await field.fill(token);
-      await end();
-      assert.equal(await page.evaluate(() => window.answered.then(() => sessionStorage.getItem('token'))), 'kept');
-    }
-    await sees(state, 'works, tolerates');
+  await t.test('it warns before and after the drain of the last ready node', async () => {
+    await press(page, `Drain n${6 - own - leader}`);
+    await sees(page.locator('#nodes'), /drained.*drained/);
+    await page.getByRole('button', { name: `Drain n${own}` }).click();
+    await sees(page.getByRole('alert'), `n${own} is the last ready node`);
+    await page.locator('#ask-yes').click();
+    await sees(page.locator('#state.bad'), 'all nodes are drained');
   });
 
   assert.deepEqual(errors, []);
   await t.test('it says when its own node has gone, and goes on afterwards', async () => {
     dev.stdin.write(`${own}k`);
     await sees(state, 'does not answer');
+    await sees(page.locator('#old'), /The data below is old: it is from \d\d:\d\d:\d\d, \d+ s ago/);
+    assert.equal(await page.getByRole('button', { name: 'Drain' }).count(), 0);
     dev.stdin.write('k');
     await sees(state, 'works, tolerates');
+    assert.equal(await page.locator('#old').textContent(), '');
   });
 });
 
-/** Serves the page and the pictures of a node, with 600 tasks, 100 locks and a state machine added. Returns its URL. */
-async function serveEnlarged(t, node) {
-  const enlarge = picture => {
-    const late = { seconds: 120, reason: '<i>it hangs</i>' };
-    const task = at => ({
-      name: `customer-${at}`,
-      ...(at === 417 ? { state: 'failed', failures: 3, last_error: '<b>no</b>' } : { state: 'runs', failures: 0 }),
-      schedule: at % 10 ? undefined : { cron: '0 3 * * *', last_run: null, next_run: '2030-01-01T03:00:00+00:00', late: at === 300 ? late : null },
-    });
-    const text = 'version 1 is in force: you can still go back, until version 2 also runs on n3';
-    const nodes = [2, 2, 1].map((version, at) => ({ name: `n${at + 1}`, version }));
-    for (const view of picture.nodes) {
-      view.tasks = Array.from({ length: 600 }, (_, at) => (view.node.name === `n${(at % 3) + 1}` ? task(at) : { ...task(at), state: 'waits', failures: 0 }));
-      view.machines = [{ name: '<i>flags</i>', in_force: 1, lowest_usable: 1, can_go_back: true, text, nodes }];
-    }
-    return { ...picture, locks: Array.from({ length: 100 }, (_, at) => ({ name: `import-${at}`, owner: 'worker-7', token: at })) };
-  };
-  const ended = new AbortController();
-  const server = createServer(async (request, response) => {
-    try {
-      const answer = await fetch(node + request.url, { signal: ended.signal });
-      response.setHeader('content-type', answer.headers.get('content-type') ?? 'text/plain');
-      if (request.url !== '/cluster/live') return response.end(await answer.text());
-      let text = '';
-      for await (const part of answer.body.pipeThrough(new TextDecoderStream())) {
-        const messages = (text + part).split('\n\n');
-        text = messages.pop();
-        for (const message of messages) response.write(`data: ${JSON.stringify(enlarge(JSON.parse(message.slice('data:'.length))))}\n\n`);
-      }
-    } catch {
-      response.destroy();
-    }
+/** The picture with 600 tasks, 100 locks and a state machine added. */
+function enlarged(picture) {
+  const late = { seconds: 120, reason: '<i>it hangs</i>' };
+  const task = at => ({
+    name: at === 0 ? 'W'.repeat(120) : `customer-${at}`,
+    ...(at === 417 ? { state: 'failed', failures: 3, last_error: '<b>no</b>' } : { state: 'runs', failures: 0 }),
+    schedule: at % 10 ? undefined : { cron: '0 3 * * *', last_run: null, next_run: '2030-01-01T03:00:00+00:00', late: at === 300 ? late : null },
   });
-  await new Promise(done => server.listen(0, '127.0.0.1', done));
-  t.after(() => { ended.abort(); server.close(); server.closeAllConnections(); });
-  return `http://127.0.0.1:${server.address().port}`;
+  const text = 'version 1 is in force: you can still go back, until version 2 also runs on n3';
+  const nodes = [2, 2, 1].map((version, at) => ({ name: `n${at + 1}`, version }));
+  for (const view of picture.nodes) {
+    view.tasks = Array.from({ length: 600 }, (_, at) => (view.node.name === `n${(at % 3) + 1}` ? task(at) : { ...task(at), state: 'waits', failures: 0 }));
+    view.machines = [{ name: '<i>flags</i>', in_force: 1, lowest_usable: 1, can_go_back: true, text, nodes }];
+  }
+  return { ...picture, locks: Array.from({ length: 100 }, (_, at) => ({ name: `import-${at}`, owner: 'worker-7', token: at })) };
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import test from 'node:test';
-import { assertUsable, built, openPage, screenshot, sees, startCopies, until } from './setup.mjs';
+import { assertUsable, built, enterToken, openPage, press as pressIn, screenshot, sees, startCopies, until } from './setup.mjs';
 
 const KEY = { SLIMCLUSTER_KEY: '0123456789abcdef'.repeat(4) };
 const LONG = `<b>&#?${'W'.repeat(94)}`;
@@ -31,10 +31,7 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
   const { page, errors, row } = await openPage(t);
   const tabs = page.locator('#states');
   const open = state => tabs.getByText(state).click();
-  const press = async (where, name) => {
-    await where.getByRole('button', { name }).first().click();
-    await page.locator('#ask-yes').click();
-  };
+  const press = (where, name) => pressIn(page, name, where);
   const find = text => page.locator('#find').fill(text).then(() => page.keyboard.press('Enter'));
   const fitsAllScreens = async what => {
     for (const [width, colorScheme] of [[360, 'light'], [768, 'dark'], [1280, 'light']]) {
@@ -54,11 +51,11 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
 
   await t.test('payloads and actions need the token', async () => {
     await row('table-queue', LONG).locator('.alarm').click();
-    await sees(page.locator('#jobs-note'), 'The jobs need the operator token');
+    await sees(page.locator('#jobs-note'), 'Sign in with a token of the scope read');
+    assert.equal(await row('jobs').count() + await page.getByRole('button', { name: 'Pause' }).count(), 0);
+    await page.getByRole('button', { name: 'Sign in' }).click();
+    await enterToken(page, token);
     await press(page, 'Pause');
-    await page.getByRole('dialog').getByLabel('Token').fill(token);
-    assert.equal(await row('jobs').count(), 0);
-    await page.keyboard.press('Enter');
     await sees(page.locator('header .alarm'), '1 paused queue');
     await row('jobs', LONG).locator('summary').first().click();
     await sees(row('jobs').locator('pre').first(), /^"<b>x{900}end"$/);
@@ -116,6 +113,26 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
     await find('');
     await press(page, 'Delete all');
     await sees(tabs, /^0 ready0 delayed0 running1 dead/);
+  });
+
+  await t.test('"Delete all" deletes only the jobs that it has counted', async () => {
+    // This job is older than the counted ones, and dies after the question.
+    await post('late', 'jobs?key=anna', 'old');
+    const [old] = await claim('late', 1);
+    const addTwo = async () => { for (const payload of [1, 2]) await addDead('late', 'anna', payload, 'no'); };
+    await addTwo();
+    await page.goto(`${address(2)}/cluster/ui#queue=late&state=dead`);
+    await find('anna');
+    await sees(page.locator('#delete-all'), 'Delete all 2');
+    await addTwo();
+    await page.getByRole('button', { name: 'Delete all 4' }).click();
+    await page.getByRole('dialog', { name: 'Delete 4 dead jobs?' }).waitFor();
+    await post('late', `jobs/${old.id}/fail`, { token: old.token, error: 'no', give_up: true });
+    await addTwo();
+    await page.locator('#ask-yes').click();
+    await sees(page.locator('#notice'), 'Done for 4 jobs.');
+    await sees(tabs, '3 dead');
+    await sees(row('jobs'), '"old"');
   });
 
   assert.deepEqual(errors.filter(error => !error.includes('status of 401')), []);

@@ -1,7 +1,8 @@
 // Starts three copies of a program, and a browser. SCREENSHOTS=FOLDER saves the pictures for the documentation.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { chromium } from 'playwright-core';
 
@@ -26,6 +27,32 @@ export async function startCopies(t, program, firstPort, variables) {
   return { dev, address, leader };
 }
 
+/** One agent, whose HTTP server has this port. */
+export async function startAgent(t, port, variables) {
+  const data = mkdtempSync(`${tmpdir()}/slimcluster-page-`);
+  const settings = { NAME: 'a1', CLUSTER: 'shop', NODES: '1', DATA: data, HTTP: `127.0.0.1:${port}`, PORT: String(port + 1), ...variables };
+  const env = { RUST_LOG: 'error', ...Object.fromEntries(Object.entries(settings).map(([name, value]) => [`SLIMCLUSTER_${name}`, value])) };
+  const agent = spawn(built('slimcluster'), ['agent'], { stdio: 'inherit', env });
+  const ended = new Promise(done => agent.on('exit', done));
+  t.after(async () => { agent.kill('SIGKILL'); await ended; rmSync(data, { recursive: true }); });
+  const address = `http://127.0.0.1:${port}`;
+  await until('ready agent', async () => (await fetch(`${address}/readyz`)).ok);
+  return { address, token: scope => execFileSync(built('slimcluster'), ['token', '--scope', scope], { env }).toString().trim() };
+}
+
+/** The dialog must be open. */
+export async function enterToken(page, token) {
+  await page.getByRole('dialog').getByLabel('Token').fill(token);
+  await page.keyboard.press('Enter');
+}
+
+/** Presses a button, confirms its question, and waits for the result. */
+export async function press(page, name, where = page) {
+  await where.getByRole('button', { name }).first().click();
+  await page.locator('#ask-yes').click();
+  await page.getByRole('dialog').waitFor({ state: 'hidden' });
+}
+
 /** `errors` collects the exceptions of the page. */
 export async function openPage(t) {
   const executablePath = execFileSync('sh', ['-c', 'command -v chromium']).toString().trim();
@@ -46,7 +73,7 @@ export async function screenshot(page, name) {
 
 export async function assertUsable(page, what) {
   assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${what}: the page is too wide`);
-  const hidden = await page.evaluate(() => [...document.querySelectorAll('.figures td, #jobs td')]
+  const hidden = await page.evaluate(() => [...document.querySelectorAll('.figures td, #jobs td, #nodes td, #schedules td, #tasks td')]
     .filter(cell => cell.getBoundingClientRect().right > cell.closest('section').getBoundingClientRect().right + 1).map(cell => cell.outerHTML));
   assert.deepEqual(hidden, [], `${what}: cells are out of sight`);
   await page.evaluate(readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8'));

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
+use super::client_grants::{GrantPosition, Woken};
 use super::command::{Command, LockRequest, Reply};
 use super::locks::Seat;
 use super::presence::{ClientLock, Owner, Presence};
@@ -22,7 +23,7 @@ use crate::{Generation, Index, LogTime, NodeId};
 const WAITER: u64 = 0;
 
 /// Derives an owner from the names of lock and client. It equals no node, because the ids of nodes are random.
-fn id_of(lock: &str, owner: &str) -> Owner {
+pub fn client_id(lock: &str, owner: &str) -> Owner {
     let id = xxh3_128_with_seed(owner.as_bytes(), xxh3_64(lock.as_bytes()));
     Owner { node: NodeId(id), generation: Generation(0) }
 }
@@ -46,7 +47,7 @@ impl Coordination {
         lasts: Duration,
         wait: Duration,
     ) -> Reply {
-        let id = id_of(&lock, &owner);
+        let id = client_id(&lock, &owner);
         // An expired presence may still be stored. End it first, so that the client does not revive its old lock.
         self.end_if_expired(cx, &id);
         let request = LockRequest { lock, permits: 1, waits: !wait.is_zero(), is_share: false };
@@ -79,7 +80,7 @@ impl Coordination {
 
     /// Renews or claims the lock, if the client still holds it with this fencing token.
     pub(super) fn extend(&mut self, cx: &ApplyContext, lock: &str, owner: &str, token: Index) -> Reply {
-        let id = id_of(lock, owner);
+        let id = client_id(lock, owner);
         let presence = self.held_by_client(cx, &id, token).cloned();
         let client = presence.as_ref().and_then(|presence| presence.client.clone());
         match (presence, client) {
@@ -103,7 +104,7 @@ impl Coordination {
     }
 
     pub(super) fn release_for_client(&mut self, cx: &ApplyContext, lock: &str, owner: &str, token: Index) -> Reply {
-        let id = id_of(lock, owner);
+        let id = client_id(lock, owner);
         if self.held_by_client(cx, &id, token).is_none() {
             return Reply::Lost;
         }
@@ -113,7 +114,7 @@ impl Coordination {
 
     /// Removes a client that has disconnected, unless it has sent another command since the entry `since`.
     pub(super) fn give_up(&mut self, cx: &ApplyContext, lock: &str, owner: &str, since: Index) {
-        let id = id_of(lock, owner);
+        let id = client_id(lock, owner);
         let client = self.presences.get(&id).and_then(|presence| presence.client.as_ref());
         if client.is_some_and(|client| client.since == since) {
             self.release(cx, id, WAITER);
@@ -124,6 +125,18 @@ impl Coordination {
     /// stopped waiting long before it got the lock. Only the first client that still waits gets the command, so that it
     /// enters the log once.
     pub fn eviction_by(&self, lock: &str, owner: &str) -> Option<Command> {
+        self.eviction(lock).filter(|(evictor, _)| *evictor == client_id(lock, owner)).map(|(_, command)| command)
+    }
+
+    /// The clients that must act on the grants after `seen`: each new holder, and a client that may evict it.
+    pub(super) fn woken_clients(&self, seen: &mut GrantPosition) -> Woken {
+        let Some(holders) = self.client_grants.take_since(seen) else { return Woken::All };
+        let evictor = |holder| Some(self.eviction(&self.presences.get(&holder)?.waiters.get(&WAITER)?.lock)?.0);
+        Woken::These(holders.flat_map(|holder| [Some(holder), evictor(holder)]).flatten().collect())
+    }
+
+    /// Also returns the client that may submit the command.
+    fn eviction(&self, lock: &str) -> Option<(Owner, Command)> {
         let queue = self.locks.get(lock)?;
         let holder = self.presences.get(&queue.holders().next()?.owner)?;
         let ClientLock { owner: gone, lasts, since, .. } = holder.client.as_ref()?;
@@ -135,19 +148,16 @@ impl Coordination {
             let client = self.presences.get(&seat.owner).and_then(|presence| presence.client.as_ref());
             client.is_none_or(|client| client.waits_until.is_some_and(is_over))
         };
-        let is_abandoned = queue.holders().all(|seat| has_gone(&seat));
-        let is_next =
-            || queue.waiting().find(|seat| !has_gone(seat)).is_some_and(|seat| seat.owner == id_of(lock, owner));
-        (is_abandoned && is_next()).then(|| Command::GiveUp {
-            lock: lock.to_owned(),
-            owner: gone.clone(),
-            since: *since,
-        })
+        if !queue.holders().all(|seat| has_gone(&seat)) {
+            return None;
+        }
+        let next = queue.waiting().find(|seat| !has_gone(seat))?;
+        Some((next.owner, Command::GiveUp { lock: lock.to_owned(), owner: gone.clone(), since: *since }))
     }
 
     /// The token of a client that holds this lock.
     pub fn token_of(&self, lock: &str, owner: &str) -> Option<Index> {
-        self.presences.get(&id_of(lock, owner)).and_then(token_of)
+        self.presences.get(&client_id(lock, owner)).and_then(token_of)
     }
 
     fn held_by_client(&self, cx: &ApplyContext, id: &Owner, token: Index) -> Option<&Presence> {

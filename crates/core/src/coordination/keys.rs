@@ -18,6 +18,8 @@ use crate::{Index, LogTime};
 /// The state keeps at most this many changes for watchers, with at most this many bytes.
 const CHANGES_MAX: usize = 65_536;
 const CHANGES_BYTES_MAX: usize = 16 << 20;
+/// The changes of a compaction are freed after this many later ones. A notifier is never that far behind for long.
+const COMPACTED_KEPT_FOR_CHANGES: usize = 4_096;
 /// The most memory of all keys and values together.
 pub(super) const BYTES_MAX: usize = 256 << 20;
 /// The memory that a key takes beside its name and its value.
@@ -79,6 +81,18 @@ pub struct Keys {
     /// A revision is the index of its log entry plus this base. Release 0.1.1 can read the state only while it is 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     base: u64,
+    /// No snapshot has this, and no command depends on it.
+    #[serde(skip)]
+    compacted: Option<Compacted>,
+}
+
+/// The changes that the last compaction has forgotten. The notifier runs a moment behind the log, and without them it
+/// would report a gap to watchers that have missed nothing.
+#[derive(Clone, Debug)]
+struct Compacted {
+    after: Position,
+    until: Position,
+    changes: RedBlackTreeMapSync<Position, Change>,
 }
 
 fn is_zero(base: &u64) -> bool {
@@ -126,6 +140,19 @@ impl Keys {
         if after >= self.forgotten { Some(self.kept_changes(after, through)) } else { None }
     }
 
+    /// Like [`Keys::changes`], but also with those that a compaction has just forgotten.
+    pub(super) fn changes_for_notifier(&self, after: Position, through: Index) -> Option<impl Iterator<Item = (&Position, &Change)>> {
+        let last = Position::end_of(self.revision_at(through)).max(after);
+        let earlier = match &self.compacted {
+            _ if after >= self.forgotten => None,
+            Some(compacted) if after >= compacted.after && compacted.until == self.forgotten => {
+                Some(compacted.changes.range((Excluded(after), Included(last))))
+            }
+            _ => return None,
+        };
+        Some(earlier.into_iter().flatten().chain(self.kept_changes(after, through)))
+    }
+
     /// Like [`Keys::changes`], but returns the rest if some are forgotten.
     pub fn kept_changes(&self, after: Position, through: Index) -> impl Iterator<Item = (&Position, &Change)> {
         let last = Position::end_of(self.revision_at(through));
@@ -137,6 +164,7 @@ impl Keys {
     pub(super) fn rebase(&mut self, entry: Index, base: u64) {
         if base > self.base {
             self.base = base;
+ self.compacted = None;
             self.forgotten = Position { revision: self.revision_at(entry), number: 0 };
         }
     }
@@ -145,8 +173,11 @@ impl Keys {
     ///
     /// This is one step, although it may free [`CHANGES_MAX`] changes, so that the next snapshot has none of them.
     pub(super) fn compact(&mut self) -> Index {
-        self.forgotten = self.position();
-        self.changes = RedBlackTreeMapSync::default();
+        let (after, until) = (self.forgotten, self.position());
+        if !self.changes.is_empty() {
+            self.compacted = Some(Compacted { after, until, changes: std::mem::take(&mut self.changes) });
+        }
+        self.forgotten = until;
         self.changes_bytes = 0;
         self.forgotten.revision
     }
@@ -207,6 +238,9 @@ impl Keys {
         let number = if last.revision == revision { last.number + 1 } else { 0 };
         self.changes_bytes += change.bytes();
         self.changes.insert_mut(Position { revision, number }, change);
+ if self.changes.size() == COMPACTED_KEPT_FOR_CHANGES {
+ self.compacted = None;
+ }
         self.forget_change();
     }
 

@@ -39,6 +39,7 @@
 
 mod allowance;
 mod client;
+mod client_grants;
 mod client_locks;
 mod command;
 mod encoding;
@@ -64,7 +65,8 @@ mod tests;
 
 pub use allowance::Allowance;
 pub(crate) use client::Client;
-pub use client_locks::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
+pub use client_grants::Woken;
+pub use client_locks::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY, client_id};
 pub use command::{Command, Condition, Fence, KeyWrite, Lifetime, LockRequest, Reply};
 pub use holder::{Holder, LockEvent};
 pub use keys::{Change, Entry, KeyEvent, Keys, Position};

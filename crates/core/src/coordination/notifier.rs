@@ -75,7 +75,7 @@ impl Notifier {
     /// be applied only in part.
     pub fn next(&mut self, keys: &Keys, through: Index) -> (Batch, bool) {
         // The state has forgotten changes that were not passed on. The watchers must then read the state themselves.
-        let Some(changes) = keys.changes(self.told, through) else {
+        let Some(changes) = keys.changes_for_notifier(self.told, through) else {
             let gap = Batch::Gap(self.told);
             self.skip(keys, through);
             return (gap, false);

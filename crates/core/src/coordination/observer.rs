@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use super::client_grants::{GrantPosition, Woken};
 use super::keys::Position;
 use super::presence::{Owner, Presence};
 use super::state::Coordination;
@@ -37,7 +38,8 @@ pub struct Observer {
     last_key_change: Position,
     /// The log entry that made that change.
     last_key_entry: Index,
-    client_granted: Index,
+    seen_grants: GrantPosition,
+    woken_clients: Woken,
     /// The state replaces this allocation at each change of a shard's lock, so another address shows a change.
     shards_stamp: Arc<()>,
     shard_changes: u64,
@@ -61,7 +63,8 @@ impl Observer {
             last: Default::default(),
             last_key_change: Position::default(),
             last_key_entry: Index(0),
-            client_granted: Index(0),
+            seen_grants: GrantPosition::default(),
+ woken_clients: Woken::All,
             shards_stamp: Default::default(),
             shard_changes: 0,
             usage: [0; 3],
@@ -85,9 +88,9 @@ impl Observer {
         (self.last_key_change, self.last_key_entry)
     }
 
-    /// The last entry that granted a client lock.
-    pub fn client_granted(&self) -> Index {
-        self.client_granted
+    /// The waiting clients that the last step concerns.
+    pub fn woken_clients(&self) -> &Woken {
+        &self.woken_clients
     }
 
     /// How often this observer has seen the locks of shards change.
@@ -117,7 +120,7 @@ impl Observer {
             self.last_key_change = state.keys().position();
             // A revision is the index of its log entry plus a base.
             self.last_key_entry = Index(self.last_key_change.revision.0.saturating_sub(state.keys().base()));
-            self.client_granted = state.client_granted;
+            self.woken_clients = state.woken_clients(&mut self.seen_grants);
             own_locks
         };
         let own_locks = self.machine.read(read).ok()?;

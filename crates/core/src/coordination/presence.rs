@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Generation, Index, LogTime, NodeId};
 
 /// One process: a node, and the number of its start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owner {
     pub node: NodeId,

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
+use super::client_grants::ClientGrants;
 use super::client_locks::CLAIMED_WITHIN;
 use super::command::{Command, Condition, Fence, KeyWrite, Lifetime, LockRequest, Reply};
 use super::keys::{Entry, KeyEvent, Keys};
@@ -56,9 +57,11 @@ pub struct Coordination {
     /// The last entry that changed the holder or the queue of a share.
     #[serde(default)]
     pub(super) shares_changed: Index,
-    /// The last entry that granted a client lock.
+    /// The last entry that granted a client lock. Nothing reads it, but it is a part of the stored format.
     #[serde(default, rename = "leased")]
-    pub(super) client_granted: Index,
+    client_granted: Index,
+    #[serde(skip)]
+    pub(super) client_grants: ClientGrants,
     /// Older releases refuse this field, so only a state of format 7 has it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) secrets: Vec<(String, Hidden)>,
@@ -388,6 +391,7 @@ impl Coordination {
                 let presence = Presence { until, ..presence.clone() };
                 self.presences.put(owner, presence);
                 self.client_granted = cx.index();
+ self.client_grants.push(owner);
             }
         }
     }

@@ -384,6 +384,16 @@ mod tests {
     }
 
     #[test]
+    fn a_notifier_that_lags_behind_a_compaction_reports_no_gap() {
+        let (mut keys, mut notifier) = (Keys::default(), super::super::Notifier::default());
+        put(&mut keys, 3, "before");
+        keys.compact();
+        put(&mut keys, 5, "after");
+        let (Batch::Changes(changes), false) = notifier.next(&keys, Index(5)) else { panic!("a gap") };
+        assert_eq!(changes.iter().map(|change| &*change.key).collect::<Vec<_>>(), ["before", "after"]);
+    }
+
+    #[test]
     fn a_compaction_concerns_only_watchers_that_are_behind() {
         let mut keys = Keys::default();
         put(&mut keys, 3, "kept");

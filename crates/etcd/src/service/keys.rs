@@ -9,6 +9,7 @@ use std::sync::Arc;
 use prost::Message;
 use tonic::Status;
 
+use super::AnswerMemory;
 use super::node::{Node, Result, read_error, unexpected};
 use crate::proto::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, Header, ImportRequest, ImportResponse, Operation,
@@ -130,9 +131,10 @@ impl Node {
         }
         // The permits limit the threads for large reads. The thread keeps its permit, even if the client gives up.
         let permit = Arc::clone(&self.large_reads).acquire_owned().await;
-        let large = tokio::task::spawn_blocking(move || {
+        let memory = AnswerMemory::limit(self.cluster());
+ let large = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            answer(&mut Budget::for_blocking_thread())
+            answer(&mut Budget::for_blocking_thread(memory))
         });
         Ok(large.await.map_err(|error| Status::internal(error.to_string()))??)
     }

@@ -26,6 +26,7 @@
 //!    reply is enough.
 //! 5. `service/watches.rs` passes the change to `watch/notifier.rs`, and `watch/stream.rs` sends the events.
 
+mod answer_memory;
 mod background;
 mod keys;
 mod leases;
@@ -38,4 +39,5 @@ mod watches;
 pub use background::attach_when_used;
 pub use maintenance::VERSION;
 pub use members::URL_TAG;
+pub use answer_memory::AnswerMemory;
 pub use node::{Node, Requests, Responses, Result};

@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::AnswerMemory;
 use super::background::header_of;
 use crate::proto::{Done, Header, Refusal};
 use crate::store::{Command, PART_BYTES_MAX, Payload, Reply, Store};
@@ -37,6 +38,7 @@ pub struct Node {
     pub(super) open_result: watch::Sender<Result<()>>,
     /// Limits the large responses that are built on blocking threads.
     pub(super) large_reads: Arc<Semaphore>,
+    pub answer_memory: AnswerMemory,
     /// A very large request is submitted as two commands, and the store keeps the first part until the second comes.
     /// This permit allows one such request at a time, which bounds that memory.
     large_write: Semaphore,
@@ -56,7 +58,8 @@ impl Node {
             has_leader: watch::Sender::new(true),
             open_result: watch::Sender::new(Err(Refusal::NoLeader.into())),
             large_reads: Arc::new(Semaphore::new(LARGE_READS_MAX)),
-            large_write: Semaphore::new(1),
+            answer_memory: AnswerMemory::default(),
+ large_write: Semaphore::new(1),
             leader_changes: AtomicU64::new(0),
             failed_commands: AtomicU64::new(0),
         }

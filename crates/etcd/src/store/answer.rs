@@ -32,9 +32,9 @@ impl Budget {
         Budget(300_000_000)
     }
 
-    /// The largest message that clients of gRPC accept.
-    pub fn for_blocking_thread() -> Self {
-        Budget(i32::MAX as u64)
+    /// The largest message that clients of gRPC accept, or the memory that is left for it.
+    pub fn for_blocking_thread(memory: u64) -> Self {
+ Budget(memory.min(i32::MAX as u64))
     }
 
     #[cfg(test)]

@@ -65,7 +65,7 @@ impl Node {
             }
             "commit" => {
                 let txn = std::mem::take(&mut self.txn);
-                return Ok(text(&self.transact(txn, Budget::for_blocking_thread())?));
+                return Ok(text(&self.transact(txn, Budget::for_blocking_thread(u64::MAX))?));
             }
             "open" => Command::Open { cluster_id: args.word(), bytes_max: args.get("bytes_max").unwrap_or(1 << 30) },
             "compact" => Command::Compact(args.word()),
@@ -102,7 +102,7 @@ impl Node {
     /// Each command ends with one poll of the stream. A stream that was not woken must have nothing to say.
     fn use_stream(&mut self, name: &str, args: &mut Args) -> Vec<String> {
         let number = args.get("stream").unwrap_or(1);
-        let budget = args.get("budget").map_or(Budget::for_blocking_thread(), Budget::of);
+        let budget = args.get("budget").map_or(Budget::for_blocking_thread(u64::MAX), Budget::of);
         let store = &self.log.machine;
         let stream = self.streams.entry(number).or_insert_with(|| WatchStream::new(&self.notifier));
         self.notifier.advance(store);

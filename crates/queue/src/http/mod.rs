@@ -15,6 +15,7 @@
 
 mod batch_windows;
 mod claims;
+mod counted;
 mod history;
 mod operations;
 pub(crate) mod page;

@@ -11,19 +11,21 @@ use serde_json::{Value, json};
 use slimcluster::metrics::{Action, ActionAnswer, ShownTable};
 use slimcluster::{ExtensionError, Result, log};
 
+use super::counted;
 use super::history::{History, SAMPLE_EVERY};
 use super::operations::{job_view, job_view_with};
 use crate::limits::LISTED_MAX;
 use crate::service::QueueService;
-use crate::state::{Backlog, Command, Cursor, Reply};
+use crate::state::{Backlog, Cursor};
 use crate::{JobFilter, JobId, JobState, Queue, StoredJob};
 
-/// `jobs` lists jobs, and `job` shows one. The other actions change the queue, so they are logged.
-const READ_ONLY_ACTIONS: &[&str] = &["jobs", "job"];
+/// `jobs` lists jobs, `ids` only their ids, and `job` shows one. The other actions change the queue, so they are logged.
+const READ_ONLY_ACTIONS: &[&str] = &["jobs", "ids", "job"];
 const JOBS_SHOWN: usize = 25;
 /// Lists show only the beginning of a payload: the dashboard polls every second, and a payload may have 1 MiB.
 const PAYLOAD_BYTES_SHOWN: usize = 200;
-const BODY_BYTES_MAX: usize = 8 << 10;
+/// Enough for `counted::IDS_MAX` ids.
+const BODY_BYTES_MAX: usize = 256 << 10;
 
 /// The JSON body of a request from the dashboard. Each action uses some of the fields.
 #[derive(Deserialize)]
@@ -35,6 +37,8 @@ struct Asked {
     /// The pagination cursor: the field `next` of the previous response. It is a string, because JavaScript would round
     /// its 64-bit numbers.
     from: Option<String>,
+    /// The jobs that the operator has confirmed. `clear` and `retry-dead` change no others.
+    ids: Option<Vec<JobId>>,
 }
 
 /// Adds the actions to the dashboard's table, and starts the task that samples the history until the service is
@@ -78,7 +82,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
     {
         body.extend(piece.map_err(invalid)?);
     }
-    let Asked { id, state, key, from } = serde_json::from_slice(&body).map_err(invalid)?;
+    let Asked { id, state, key, from, ids } = serde_json::from_slice(&body).map_err(invalid)?;
     if !READ_ONLY_ACTIONS.contains(&action.name.as_str()) {
         let node = queue.service.store.cluster().node_name();
         let job = id.map(tracing::field::display);
@@ -107,6 +111,9 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
         "release" => changed(queue.release(id()?).await?)?,
         "cancel" => changed(queue.cancel(id()?).await?)?,
         "delete" => changed(queue.delete(id()?).await?)?,
+        "ids" => counted::list(&queue, &filter()?, parse_id(from)?).await?,
+        "retry-dead" if let Some(ids) = ids => json!({ "changed": counted::retry(&queue, ids).await? }),
+        "clear" if let Some(ids) = ids => json!({ "changed": counted::delete(&queue, state()?, ids).await? }),
         "retry-dead" => json!({ "changed": retry_dead(&queue, key).await? }),
         "clear" => json!({ "changed": queue.clear(&filter()?).await? }),
         "pause" => queue.pause().await.map(|()| json!({ "paused": true }))?,
@@ -131,8 +138,7 @@ async fn list(queue: &Queue<()>, state: JobState, from: Option<String>) -> Resul
 
 /// Like `list`, for the jobs with one job key. Job keys have no index, so this may scan the whole queue.
 async fn search(queue: &Queue<()>, filter: &JobFilter, from: Option<String>) -> Result<Value> {
-    let after = from.map(|text| text.parse::<u64>()).transpose().map_err(invalid)?;
-    let page = queue.page(filter, after.map(JobId::from), JOBS_SHOWN).await?;
+    let page = queue.page(filter, parse_id(from)?, JOBS_SHOWN).await?;
     let next = if page.has_more { page.jobs.last().map(|job| job.id.to_string()) } else { None };
     Ok(json!({ "jobs": previews(&page.jobs), "next": next, "workers": queue.read(Backlog::worker_views).await? }))
 }
@@ -152,12 +158,13 @@ async fn retry_dead(queue: &Queue<()>, key: Option<String>) -> Result<u64> {
         let ids: Vec<JobId> = jobs.map_err(partly)?.iter().map(|job| job.id).collect();
         let Some(last) = ids.last() else { break };
         after = Some(*last);
-        // A job that is no longer dead gets the reply `Conflict`, and is not counted.
-        for reply in queue.service.store.submit_all(queue.name(), ids.into_iter().map(Command::Retry).collect()).await {
-            retried += u64::from(reply.map_err(partly)? == Reply::Done);
-        }
+        retried += counted::retry(queue, ids).await?;
     }
     Ok(retried)
+}
+
+fn parse_id(text: Option<String>) -> Result<Option<JobId>> {
+    Ok(text.map(|text| text.parse::<u64>()).transpose().map_err(invalid)?.map(JobId::from))
 }
 
 fn previews(jobs: &[StoredJob<()>]) -> Value {

@@ -45,3 +45,8 @@ pub fn machines_with(cluster: &Cluster, variant: &str) -> Vec<String> {
 pub fn descriptor_limit() -> u64 {
     crate::os::descriptors::limit()
 }
+
+/// The bytes between the last measured use and the memory limit, if there is one.
+pub fn free_memory(cluster: &Cluster) -> Option<u64> {
+    cluster.shared().memory().usage().map(|usage| usage.usable().saturating_sub(usage.used))
+}

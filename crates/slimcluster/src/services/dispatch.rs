@@ -160,7 +160,7 @@ impl ApplyObserver for ServicesOnApply {
         }
         self.services.limits.record_usage(self.observer.usage());
         // These two wake the HTTP clients that wait for a lock, and the loops that follow the owners of shards.
-        self.services.locks.record_client_grant(self.observer.client_granted());
+        self.services.locks.wake_clients(self.observer.woken_clients());
         self.services.locks.record_shard_changes(self.observer.shard_changes());
     }
 

@@ -3,6 +3,7 @@
 //! The parsers tolerate what editors, templates and container platforms add, such as quotes and line ends. Each error
 //! is the remedy, such as "give true or false".
 
+use std::io::Read as _;
 use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, is_separator};
@@ -207,7 +208,13 @@ pub fn keys_in(file: &Path) -> Result<Keyring, String> {
 
 /// The text of a file, which editors of Windows may have saved as UTF-16.
 pub fn text_in(file: &Path) -> Result<String, String> {
-    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
+    // A bundle of all public certificate authorities has 250 kB.
+    const BYTES_MAX: u64 = 4 << 20;
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(file).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| error.to_string())? as u64 > BYTES_MAX {
+        return Err(format!("it has more than {} MiB, so it is no key or certificate: check the path", BYTES_MAX >> 20));
+    }
     // A line end that a shell has appended to UTF-16 is half a character.
     Ok(encoding_rs::UTF_8.decode(&bytes).0.trim_end_matches(char::REPLACEMENT_CHARACTER).to_owned())
 }
@@ -219,6 +226,13 @@ fn parsed<T: FromStr>(text: &str, remedy: &str) -> Result<T, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_huge_file_is_no_key() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(5 << 20).unwrap();
+        assert!(keys_in(file.path()).unwrap_err().contains("more than 4 MiB"));
+    }
 
     #[test]
     fn a_file_in_utf_16_may_end_with_the_line_end_of_a_shell() {

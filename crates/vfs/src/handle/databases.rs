@@ -108,15 +108,19 @@ impl Databases {
     /// # Errors
     /// [`Error::NotFound`], or there is no majority. After [`Cause::Unknown`], the database may be removed.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
-        self.remove_boxed(name).await
+        self.remove_creation(name, None).await
     }
 
-    fn remove_boxed<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+    /// With a `creation`, a later database of this name counts as not found.
+    pub(crate) fn remove_creation<'a>(&'a self, name: &'a str, creation: Option<u64>) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let not_found = || Error::NotFound { name: name.to_owned() };
             // An unknown name must not raise the format.
             let db = self.open(name).await?;
-            self.catalog.bring_into_force().await.map_err(refusal)?;
+ if creation.is_some_and(|creation| creation != db.replica.creation()) {
+ return Err(not_found());
+ }
+ self.catalog.bring_into_force().await.map_err(refusal)?;
             let id = db.replica.slot.as_ref().and_then(|slot| slot.id()).ok_or_else(not_found)?;
             match self.submit(CatalogCommand::Remove { id }).await? {
                 CatalogReply::Done => Ok(()),

@@ -203,7 +203,6 @@ impl Replica {
     }
 
     /// Tells this database from a later one with its name. It is 0 for one that is older than the catalog.
-    #[cfg(feature = "libsql")]
     pub fn creation(&self) -> u64 {
         self.slot.as_ref().and_then(Slot::creation).unwrap_or(0)
     }

@@ -24,7 +24,10 @@ const PIECE_BYTES: usize = 256 << 10;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) async fn act(node: Arc<Node>, action: Action) -> Result<ActionAnswer> {
-    let name = &action.row;
+    // A user has confirmed the change for the creation after the `@`, and not for a later database with that name.
+    let row = action.row.clone();
+    let confirmed = row.split_once('@').and_then(|(name, creation)| Some((name, Some(creation.parse().ok()?))));
+    let (name, creation) = confirmed.unwrap_or((&row, None));
     let logged = |done: &str| {
         log!(INFO, node = node.cluster.node_name(), database = name, "an operator has {done} the database");
         whole(&json!({ done: name }))
@@ -32,7 +35,7 @@ pub(crate) async fn act(node: Arc<Node>, action: Action) -> Result<ActionAnswer>
     match action.name.as_str() {
         "list" => Ok(whole(&list(&node).await?)),
         "create" => Ok(databases(&node).await?.create(name).await.map(|_| logged("created"))?),
-        "remove" => Ok(databases(&node).await?.remove(name).await.map(|()| logged("removed"))?),
+        "remove" => Ok(databases(&node).await?.remove_creation(name, creation).await.map(|()| logged("removed"))?),
         #[cfg(feature = "libsql")]
         scope @ ("token" | "read-token") => {
             Ok(whole(&json!({ "token": databases(&node).await?.sign_token(name, scope == "token").await? })))
@@ -40,6 +43,9 @@ pub(crate) async fn act(node: Arc<Node>, action: Action) -> Result<ActionAnswer>
         "export" => export(find(&node, name).await?).await,
         _ => {
             let replica = find(&node, name).await?;
+            if creation.is_some_and(|creation| creation != replica.creation()) {
+                return Err(Error::NotFound { name: name.to_owned() }.into());
+            }
             let shells = Arc::clone(lock(&replica.shells).get_or_insert_with(|| Shells::new(Arc::clone(&replica))));
             request::answer(shells, action).await
         }
@@ -69,7 +75,10 @@ async fn list(node: &Arc<Node>) -> Result<Value> {
     let mut names = BTreeSet::from_iter(listed(node).await?);
     // This adds each `Database` of `slimcluster-sqlite`.
     names.extend(node.names().iter().map(ToString::to_string));
-    let row = |name: &String| Some(json!({ "name": name, "bytes": node.find(name)?.pages.figures().bytes }));
+    let row = |name: &String| {
+        let replica = node.find(name)?;
+        Some(json!({ "name": name, "bytes": replica.pages.figures().bytes, "creation": replica.creation() }))
+    };
     Ok(names.iter().filter_map(row).collect())
 }
 

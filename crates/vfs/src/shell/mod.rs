@@ -9,10 +9,12 @@
 //! | `table` | a line of `{"table": .., "into": ..}`, and a SQLite file | the number of rows that differ |
 //! | `check-import` | the size of a SQLite file | an error if `fill` cannot fit |
 //! | `check-vacuum` | nothing | an error if `VACUUM` may not fit |
-//! | `list`, with any name | nothing | only a line with a list of `{"name": .., "bytes": N}` |
+//! | `list`, with any name | nothing | only a line with a list of `{"name": .., "bytes": N, "creation": N}` |
 //! | `create`, `remove` | nothing | only `{"created": NAME}` or `{"removed": NAME}` |
 //! | `token`, `read-token` | nothing | only `{"token": ..}`, for libSQL's clients |
 //! | `export` | nothing | only a line `{"bytes": N}`, and then a SQLite file |
+//!
+//! An action on `NAME@CREATION` fails if the name has got another database since it was listed.
 //!
 //! The statements may follow a line `{"shell": ..}`, with the fields of `steps::RequestOptions`. The last line of an
 //! answer has those of `tally::Tally`, and perhaps `"error"` and `"unknown"`.

@@ -12,6 +12,7 @@ use std::future::{Ready, ready};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use serde::Serialize;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -83,6 +84,26 @@ pub(super) enum Denial {
         has: Scope,
         needs: Scope,
     },
+}
+
+/// The rights of a request, for the dashboard.
+#[derive(Serialize)]
+pub(super) struct Viewer {
+    /// The scope of its token. `None` if it has no valid one.
+    token: Option<&'static str>,
+    /// The scope that counts for the routes under `/admin`.
+    scope: &'static str,
+    /// Without a cluster key, no token exists.
+    has_key: bool,
+}
+
+impl Viewer {
+    pub fn of(cluster: &Cluster, request: &Request) -> Self {
+        let token = bearer(request).and_then(|given| cluster.tokens().scope_of(given));
+        let is_operator = Access::Operators.check(cluster, request).is_ok();
+        let scope = if is_operator { Scope::Admin } else { token.unwrap_or(Scope::Monitor) };
+        Viewer { token: token.map(Scope::name), scope: scope.name(), has_key: !cluster.tokens().is_empty() }
+    }
 }
 
 impl Cluster {

@@ -196,14 +196,18 @@ impl Watch {
         })
     }
 
-    /// Waits for the next batch of changes, but not beyond `next_check`. Returns `None` if the node has stopped.
-    async fn receive_batch(&mut self) -> Option<()> {
+    /// Advances the cursor, so that it does not fall behind while only other keys change.
+    fn advance_if_idle(&mut self) {
         let last_broadcast = self.last_broadcast();
-        let events = self.events.as_mut()?;
-        if events.is_empty() {
-            // Advance the cursor, so that it does not fall behind while only other keys change.
+        if self.events.as_ref().is_some_and(Receiver::is_empty) {
             self.watcher.heard_all(last_broadcast);
         }
+    }
+
+    /// Waits for the next batch of changes, but not beyond `next_check`. Returns `None` if the node has stopped.
+    async fn receive_batch(&mut self) -> Option<()> {
+        self.advance_if_idle();
+ let events = self.events.as_mut()?;
         let continues = match timeout_at(self.next_check, events.recv()).await {
             // `hear` queues the changes. It returns false if the batch only says that changes were skipped.
             Ok(Ok(batch)) => self.watcher.hear(&batch),
@@ -213,7 +217,8 @@ impl Watch {
             Err(_) => {
                 // The check is due. Go on only if this node has a leader, and has no sign that it lags behind.
                 self.next_check = Instant::now() + CHECK_INTERVAL;
-                !self.state.as_ref()?.cluster().shared().may_be_outdated()
+ self.advance_if_idle();
+ !self.state.as_ref()?.cluster().shared().may_be_outdated()
             }
         };
         if !continues {

@@ -7,7 +7,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use slimcluster_core::coordination::{Command, Coordination, Held, Reply, WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
+use slimcluster_core::coordination::{Command, Coordination, Held, Reply, WAIT_AT_ONCE, WAIT_RENEWED_EVERY, client_id};
 use slimcluster_core::{Index, LogTime};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -205,12 +205,10 @@ impl AcquireAttempt {
     /// Waits until this client has the lock. Meanwhile, evicts a holder that had stopped waiting before it got the
     /// lock.
     async fn granted(&self) {
-        // This changes whenever the log grants a lock to any client.
-        let mut client_granted = self.locks.state.cluster().services().locks.client_grants();
-        let lock = &self.lock;
-        let owner = &self.owner;
+        let (lock, owner) = (&self.lock, &self.owner);
+        let mut wake_ups = self.locks.state.cluster().services().locks.wake_ups_of(client_id(lock, owner));
         loop {
-            client_granted.mark_unchanged();
+            wake_ups.mark_unchanged();
             // Only the first client that still waits gets an eviction, so that the eviction enters the log once.
             match self.locks.state.read_local(|state| (state.token_of(lock, owner), state.eviction_by(lock, owner))) {
                 Ok((Some(_fencing_token), _)) => return,
@@ -218,8 +216,8 @@ impl AcquireAttempt {
                 Ok((None, Some(eviction))) => drop(self.locks.state.submit(eviction).await),
                 _ => {}
             }
-            // The sender lives as long as the cluster handle.
-            let _ = client_granted.changed().await;
+            // The sender stays as long as it has a receiver.
+            let _ = wake_ups.changed().await;
         }
     }
 

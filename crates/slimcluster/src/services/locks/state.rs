@@ -1,16 +1,18 @@
 //! The state that all lock handles of one node share: a counter for lock requests, and the signals that wake tasks
 //! after the replicated locks have changed.
 
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use slimcluster_core::Index;
+use slimcluster_core::coordination::{Owner, Woken};
 use tokio::sync::watch;
 
 #[derive(Default)]
 pub(in crate::services) struct LockState {
     last_waiter: AtomicU64,
-    /// The last log entry that granted a lock to an HTTP client.
-    client_granted: watch::Sender<Index>,
+    /// The HTTP clients that wait for a lock on this node, by their ids.
+    waiting_clients: Mutex<HashMap<Owner, watch::Sender<()>>>,
     /// Counts the changes of the locks of shards. Each shard is a lock, and its holder is the shard's owner.
     shard_changes: watch::Sender<u64>,
 }
@@ -21,9 +23,12 @@ impl LockState {
         self.last_waiter.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Wakes the waiting clients if `entry` is new.
-    pub fn record_client_grant(&self, entry: Index) {
-        self.client_granted.send_if_modified(|last| std::mem::replace(last, entry) != entry);
+    pub fn wake_clients(&self, woken: &Woken) {
+        let waiting = self.waiting_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        match woken {
+            Woken::These(clients) => clients.iter().filter_map(|id| waiting.get(id)).for_each(|it| it.send_replace(())),
+            Woken::All => waiting.values().for_each(|it| it.send_replace(())),
+        }
     }
 
     pub fn record_shard_changes(&self, count: u64) {
@@ -35,7 +40,14 @@ impl LockState {
     }
 
     #[cfg(feature = "http")]
-    pub fn client_grants(&self) -> watch::Receiver<Index> {
-        self.client_granted.subscribe()
+    pub fn wake_ups_of(&self, client: Owner) -> watch::Receiver<()> {
+        let mut waiting = self.waiting_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        // The clients that have left are removed before the map would grow.
+        if waiting.len() == waiting.capacity() {
+            waiting.retain(|_, sender| !sender.is_closed());
+            let room = waiting.len();
+            waiting.reserve(room);
+        }
+        waiting.entry(client).or_default().subscribe()
     }
 }

@@ -1,55 +1,37 @@
-// The token, and the requests that need it.
+// The requests to the routes under /admin, and their results.
 
-const headers = () => {
-  const token = sessionStorage.getItem('token');
-  return token ? { authorization: `Bearer ${token}` } : {};
-};
+/** A drain takes longest, and the node gives that up after 25 s. */
+const ACTION_WITHIN_MS = 30_000;
+const NOTICE_MS = 15_000;
 
-function ask({ title, text, yes, field = false, error = '' }) {
-  show($('ask-title'), title);
-  show($('ask-text'), text);
-  show($('ask-error'), error);
-  show($('ask-yes'), yes);
-  $('ask-field').hidden = !field;
-  const input = $('ask-field').lastElementChild;
-  input.value = '';
-  $('ask').returnValue = '';
-  $('ask').showModal();
-  return new Promise(done => {
-    $('ask').onclose = () => done($('ask').returnValue && (field ? input.value.trim() : 'yes'));
-  });
-}
+let noticeTimer;
 
-async function askToken(error) {
-  const text = 'The command "slimcluster token" prints it, and "--scope monitor" one that only shows the page. This tab keeps it until you close it.';
-  const token = await ask({ title: 'Operator token', text, yes: 'Use it', field: true, error });
-  if (token) {
-    sessionStorage.setItem('token', token);
-    watching?.abort();
-  }
-  return token;
-}
-
-/** Posts to a route under /admin. Returns `{ text }`, or `{ status, error }`. */
-async function post(path, body, signal) {
+/** Posts to a route under /admin. Returns `{ status, text }`, or `{ status, error }`. */
+async function post(path, body, within = ACTION_WITHIN_MS) {
   try {
-    const answer = await fetch(`../admin/${path}`, { method: 'POST', headers: headers(), body: JSON.stringify(body), signal });
-    const text = (await answer.text()).trim();
-    if (answer.ok) return { text };
-    const missing = 'the service does not offer this: merge cluster.admin_router() into its router';
-    return { status: answer.status, error: text || (answer.status === 404 ? missing : `status ${answer.status}`) };
-  } catch {
-    return { error: 'the node does not answer' };
+    const answer = await fetch(`../admin/${path}`, { method: 'POST', headers: headers(), body: JSON.stringify(body), signal: AbortSignal.timeout(within) });
+    const [status, text] = [answer.status, (await answer.text()).trim()];
+    if (answer.ok) return { status, text };
+    if (status === 404 && !answer.headers.has('slimcluster-outcome')) return { status, error: 'This port does not offer it: the service must serve cluster.admin_router() here.' };
+    // A proxy answers with a whole page.
+    return { status, error: text && !text.startsWith('<') ? text : `The answer has the status ${status}, so the outcome is unknown.` };
+  } catch (error) {
+    return { error: `The node ${error.name === 'TimeoutError' ? `has not answered in ${within / 1000} s` : 'does not answer'}, so the outcome is unknown.` };
   }
 }
 
-/** Asks the operator, and posts. Returns the text of the answer, or nothing if the operator gives up. */
-async function act(question, path, body) {
-  let agreed = await ask(question);
-  while (agreed) {
-    const { text, status, error } = await post(path, body);
-    if (!error) return text;
-    if (status === 401) agreed = await askToken(sessionStorage.getItem('token') ? 'The node refuses this token.' : '');
-    else agreed = await ask({ ...question, yes: 'Try again', error });
-  }
+/** Asks the operator, runs `work`, and shows its result: its own `done`, or that of the question. */
+async function act(question, work) {
+  const result = await ask(question, work);
+  // The status 202 says that the node is still at work.
+  if (result) notify(result.error ?? (result.status === 202 ? result.text : (result.done ?? question.done)), result.error ? 'bad' : 'good');
+  return result;
 }
+
+function notify(text, kind) {
+  show($('notice'), text, kind);
+  clearTimeout(noticeTimer);
+  noticeTimer = setTimeout(() => show($('notice'), ''), NOTICE_MS);
+}
+
+const adminButton = (...parts) => Object.assign(button(...parts), { className: 'admin' });

@@ -1,12 +1,15 @@
-//! The dashboard, `/cluster/ui`, and the server-sent events that update it, `/cluster/live`.
+//! The dashboard, `/cluster/ui`, and its updates: one at `/cluster/now`, or a stream of them at `/cluster/live`.
 //!
-//! While a viewer is connected, this node fetches the status of all others once a second. All viewers share the
+//! The page polls, because a browser has only six connections to a host, and streams would take them from its buttons.
+//! `slimcluster top` follows the stream.
+//!
+//! While it has a viewer, this node fetches the status of all others once a second. All viewers share the
 //! responses.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use axum::Router;
+use axum::{Json, Router};
 use axum::extract::Request;
 use axum::response::sse::Event;
 use axum::response::{Html, Response};
@@ -17,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::access::Access;
+use super::access::{Access, Viewer};
 use super::cluster_view::ClusterView;
 use crate::http::server::streams::{self, ShutdownSignal};
 use crate::services::locks::HeldLock;
@@ -30,10 +33,19 @@ const PAGE: &str = concat!(
     include_str!("page.css"),
     "</style>\n<script type=\"module\">",
     include_str!("parts.js"),
+    include_str!("dialog.js"),
+    include_str!("session.js"),
     include_str!("actions.js"),
+    include_str!("filter.js"),
+    include_str!("history.js"),
+    include_str!("nodes.js"),
+    include_str!("tasks.js"),
     include_str!("cluster.js"),
+    include_str!("databases.js"),
     include_str!("tables.js"),
+    include_str!("jobs.js"),
     include_str!("queue.js"),
+    include_str!("bulk.js"),
     include_str!("live.js"),
     "</script>\n</html>\n"
 );
@@ -52,10 +64,17 @@ pub(super) fn router(cluster: &Cluster) -> Router {
     let [operators, guests] = [(); 2].map(|()| Arc::new(Semaphore::new(VIEWERS_MAX)));
     let dashboard = Arc::new(Dashboard { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
     let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
+    let polled = Arc::clone(&dashboard);
+    let update = get(async move |request: Request| {
+        let (viewer, sees_locks) = (Viewer::of(&polled.cluster, &request), Access::Clients.check(&polled.cluster, &request).is_ok());
+        let mut update = polled.update(sees_locks).await;
+        update["viewer"] = json!(viewer);
+        ([(CACHE_CONTROL, "no-store")], Json(update))
+    });
     let stream = get(async move |closing: ShutdownSignal, request: Request| live(dashboard, closing, &request));
     // The page itself has no data, and asks its viewer for the token.
     cluster
-        .guard(Router::new().route("/cluster/live", stream), Access::Monitors)
+        .guard(Router::new().route("/cluster/now", update).route("/cluster/live", stream), Access::Monitors)
         .route("/cluster/ui", get(|| async { page }))
 }
 

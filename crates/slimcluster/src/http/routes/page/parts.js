@@ -10,6 +10,7 @@ const age = seconds => {
   const [unit, size] = [['d', 86_400], ['h', 3_600], ['min', 60]].find(([, size]) => seconds >= size) ?? ['s', 1];
   return `${Math.floor(seconds / size)} ${unit}`;
 };
+const BY_NAME = new Intl.Collator('en', { numeric: true }).compare;
 const element = (name, text = '', kind = '') => {
   const made = document.createElement(name);
   made.textContent = text;

@@ -2,10 +2,11 @@
 
 /** The rates are averages over this many pictures. */
 const RATE_SAMPLES = 5;
-/** These ages, in seconds, get a colour. The first two are those of the alert rules. */
+/** These ages, in seconds, get a colour. They are those of the alert rules. */
 const LATE_JOB = 900;
 const LATE_BACKUP = 7_200;
-const LONG_TRANSACTION = 10;
+/** Thousands of rows would slow the page down. */
+const ROWS_MAX = 200;
 
 /** The last pictures, each with the rows of all nodes. */
 const recent = [];
@@ -34,11 +35,12 @@ const queueLink = (queue, state) => `#${new URLSearchParams(state ? { queue, sta
 /** Trouble comes first, because only the first rows are in sight. */
 const urgency = queue => 2 * Boolean(queue.dead) + queue.paused;
 
-/** The headings and the cells of the tables that this page knows. */
+/** The tables that this page knows: their headings, their cells, and the further words by which the filter finds a row. */
 const KNOWN_TABLES = new Map(Object.entries({
   queue: {
     head: ['Name', 'State', 'Ready', 'Oldest', 'Delayed', 'Running', 'Dead', 'Finished/s', 'Failed/s', 'Size'],
     order: (a, b) => urgency(b) - urgency(a),
+    words: queue => [queue.paused ? 'paused' : 'active', ...[...STATES.keys()].filter(state => queue[state])],
     cells: queue => [
       [queue.name, 'badge', queueLink(queue.name)],
       queue.paused ? ['paused', 'alarm warn'] : 'active',
@@ -52,25 +54,7 @@ const KNOWN_TABLES = new Map(Object.entries({
       size(queue.bytes),
     ],
   },
-  database: {
-    head: ['Name', 'Size', 'Commits/s', 'Failed commits', 'Last migration', 'Writing node', 'Waiting writers', 'Oldest transaction'],
-    cells: (database, nodes) => {
-      const copies = nodes.map(node => ({ ...rowsOf(node, 'database').get(database.name), node: node.node.name }));
-      const sum = column => number(copies.reduce((sum, copy) => sum + (copy[column] ?? 0), 0));
-      const oldest = copies.reduce((a, b) => (b.oldest_transaction_seconds > a.oldest_transaction_seconds ? b : a));
-      const seconds = oldest.oldest_transaction_seconds;
-      return [
-        [database.name, 'badge'],
-        size(database.bytes),
-        number(perSecond('database', database.name, 'commits')),
-        sum('failed_commits'),
-        String(database.last_migration || '-'),
-        [copies.find(copy => copy.writing)?.node ?? '-', 'name'],
-        sum('waiting_writers'),
-        [seconds ? `${age(seconds)} on ${oldest.node}` : '-', seconds >= LONG_TRANSACTION ? 'name warn' : 'name'],
-      ];
-    },
-  },
+  database: { head: DATABASE_HEAD, all: allDatabases, cells: databaseCells, words: database => [database.writer, database.oldest.node] },
   backup: {
     head: ['Target', 'Last good one', 'Due for', 'Kept', 'Size', 'Sent'],
     cells: backup => [
@@ -97,9 +81,12 @@ function showTables(nodes) {
   const shown = (nodes[0].tables ?? []).filter(table => table.rows.length).sort((a, b) => rank(b) - rank(a));
   list($('tables'), shown, table => table.name, createTable, () => {});
   for (const table of shown) {
-    const { cells, order } = layoutOf(table);
-    const found = filtered(`table-${table.name}`, [...rowsOf(nodes[0], table.name).values()], row => [row.name]);
-    rows(`table-${table.name}`, order ? found.sort(order) : found, row => row.name, row => cells(row, nodes), NO_MATCH);
+    const { cells, order, all, words } = layoutOf(table);
+    const id = `table-${table.name}`;
+    const [items, note] = all?.(nodes) ?? [[...rowsOf(nodes[0], table.name).values()]];
+    const found = filtered(id, items, row => [row.name, ...(words?.(row) ?? [])], note);
+    rows(id, (order ? found.toSorted(order) : found).slice(0, ROWS_MAX), row => row.name, cells, NO_MATCH);
+    show($(id).closest('section').lastChild, found.length > ROWS_MAX ? `These are the first ${ROWS_MAX}. The filter finds the others.` : '');
   }
   showAlarms([...rowsOf(nodes[0], 'queue').values()]);
 }
@@ -112,6 +99,7 @@ function createTable(given) {
   const table = box.appendChild(Object.assign(element('table', '', 'figures'), { id: `table-${given.name}` }));
   table.createTHead().insertRow().append(...layoutOf(given).head.map(text => element('th', text)));
   table.createTBody();
+  section.append(element('small'));
   return section;
 }
 
