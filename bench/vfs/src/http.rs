@@ -109,9 +109,8 @@ impl Work {
                 );
                 let inserts: String = (0..BATCH_ROWS).map(insert).collect();
                 let steps = format!(r#"{{"stmt":{{"sql":"BEGIN IMMEDIATE"}}}},{inserts}{commit},{rollback}"#);
-                format!(
-                    r#"{{"type":"store_sql","sql_id":0,"sql":"{INSERT}"}},{{"type":"batch","batch":{{"steps":[{steps}]}}}}"#
-                )
+                let store = format!(r#"{{"type":"store_sql","sql_id":0,"sql":"{INSERT}"}}"#);
+                format!(r#"{store},{{"type":"batch","batch":{{"steps":[{steps}]}}}}"#)
             }
         };
         post_text("/sql/bench/v2/pipeline", token, &format!(r#"{{"requests":[{requests},{{"type":"close"}}]}}"#))

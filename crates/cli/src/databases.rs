@@ -1,5 +1,5 @@
-//! `slimcluster databases`: lists, creates, removes, exports and replaces databases, and prints their tokens. `vfs/src/shell/mod.rs` has the
-//! protocol.
+//! `slimcluster databases`: lists, creates, removes, exports and replaces databases, and prints their tokens.
+//! `vfs/src/shell/mod.rs` has the protocol.
 
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -95,9 +95,9 @@ pub fn run(node: &Node, command: DatabaseCommand, as_json: bool) -> Result<Vec<u
         DatabaseCommand::Replace { name, file, yes } => {
             let file = open_database_file(&file)?;
             let confirmed = ask(node, &name, "overwrites", yes)?;
- let mut remote = Remote::open(node.clone(), Some(name.clone()), true, false)?;
- remote.database = confirmed;
- remote.upload("replace", file)?.check()?;
+            let mut remote = Remote::open(node.clone(), Some(name.clone()), true, false)?;
+            remote.database = confirmed;
+            remote.upload("replace", file)?.check()?;
             ("replaced", name)
         }
     };
@@ -129,8 +129,8 @@ fn ask(node: &Node, name: &str, verb: &str, is_confirmed: bool) -> Result<String
         return Err(printable(&format!("no database is named {name:?}: {remedy}")).into());
     };
     let confirmed = format!("{name}@{creation}");
- if is_confirmed {
- return Ok(confirmed);
+    if is_confirmed {
+        return Ok(confirmed);
     }
     let loss = format!("this {verb} the {} bytes of {name} in the cluster at {}", number(bytes), node.url());
     if !io::stdin().is_terminal() {

@@ -108,7 +108,10 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
                 bytes.clear();
                 let read = io::stdin().take(VALUE_BYTES_MAX + 1).read_to_end(&mut bytes);
                 if read.map_err(|error| format!("cannot read standard input: {error}"))? as u64 > VALUE_BYTES_MAX {
-                    return Err(format!("the value has more than {VALUE_BYTES_MAX} bytes: store it elsewhere, or split it").into());
+                    return Err(format!(
+                        "the value has more than {VALUE_BYTES_MAX} bytes: store it elsewhere, or split it"
+                    )
+                    .into());
                 }
             }
             let ttl = ttl.map(|ttl| format!("ttl_ms={}", u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));

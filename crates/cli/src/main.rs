@@ -61,8 +61,8 @@ const EXIT_OUTCOME_UNKNOWN: u8 = 3;
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a standalone node that serves a key-value store, watches, locks, queues and SQL over HTTP, for services that
-    /// are not written in Rust.
+    /// Runs a standalone node that serves a key-value store, watches, locks, queues and SQL over HTTP, for services
+    /// that are not written in Rust.
     Agent {
         #[command(flatten)]
         options: Box<Options>,

@@ -87,8 +87,8 @@ impl S3 {
         Ok(())
     }
 
-    /// Whether a listing proves that the object is missing. Ceph answers a read of such an object with 403, if the right
-    /// to list is limited to a prefix.
+    /// Whether a listing proves that the object is missing. Ceph answers a read of such an object with 403, if the
+    /// right to list is limited to a prefix.
     async fn is_unlisted(&self, path: &str) -> Result<bool> {
         let folder = path.rsplit_once('/').map(|(folder, _)| Path::from(folder));
         // The listing begins after this path, which sorts just before the object.
@@ -111,11 +111,11 @@ impl S3 {
             // Retry a timeout once under every policy, so that one dead connection does not end a long backup.
             let answer = match attempt().await {
                 Err(_) => attempt().await,
- Ok(Err(error)) if is_request_timeout(&error) => attempt().await,
- answer => answer,
+                Ok(Err(error)) if is_request_timeout(&error) => attempt().await,
+                answer => answer,
             };
             // `None` for an error without an HTTP status: a timeout or a network error.
- let (is_temporary, error) = match answer {
+            let (is_temporary, error) = match answer {
                 Ok(Ok(value)) => {
                     self.has_answered.store(true, Ordering::Relaxed);
                     return Ok(value);
@@ -164,9 +164,7 @@ impl TargetStore for S3 {
         Box::pin(self.with_retries(async move || {
             match with_timeout(&self.url, length, self.write(&Path::from(path), &payload)).await? {
                 // The store works, but refuses this write. The trait returns that as a value.
-                Err(error) if is_transient(&error) == Some(false) => {
-                    Ok(Ok(Some(self.with_remedy(&error))))
-                }
+                Err(error) if is_transient(&error) == Some(false) => Ok(Ok(Some(self.with_remedy(&error)))),
                 answer => Ok(answer.map(|()| None)),
             }
         }))
@@ -177,7 +175,7 @@ impl TargetStore for S3 {
             let found = match with_timeout(&self.url, 0, self.store.get(&Path::from(path))).await? {
                 Ok(found) => found,
                 Err(Error::NotFound { .. }) => return Ok(Ok(None)),
- Err(error) if status_of(&error) == Some(403) && self.is_unlisted(path).await? => return Ok(Ok(None)),
+                Err(error) if status_of(&error) == Some(403) && self.is_unlisted(path).await? => return Ok(Ok(None)),
                 Err(error) => return Ok(Err(error)),
             };
             let version = version(&found.meta);
@@ -290,7 +288,7 @@ mod tests {
                 let lines = BufReader::new(&client).lines().map(Result::unwrap);
                 let head: String = lines.take_while(|line| !line.is_empty()).collect();
                 let (status, body) = answer(&head);
- sender.send(head).unwrap();
+                sender.send(head).unwrap();
                 let answer = format!("HTTP/1.1 {status} X\r\netag: 1\r\nconnection: close\r\n\r\n{body}");
                 client.write_all(answer.as_bytes()).unwrap();
             }

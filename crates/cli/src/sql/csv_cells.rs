@@ -3,9 +3,9 @@
 
 use slimcluster_script::{is_among, quoted};
 
+use super::csv_numbers::{Numbers, is_digits};
 use super::csv_rows::{Field, NULL_MARK, SEPARATORS};
 use super::remote::Cell;
-
 
 /// The declared types that mean a number, separated by spaces.
 const NUMERIC_TYPES: &str =
@@ -59,7 +59,7 @@ impl ColumnType {
 
     /// Parses a field, or returns the remedy if it does not fit the type. Quotes usually mark a text, but not in a file
     /// that quotes every field (`quotes_all`).
-    pub fn read(self, field: &Field, quotes_all: bool, separator: char) -> Result<Cell, &'static str> {
+    pub fn read(self, field: &Field, quotes_all: bool, numbers: &mut Numbers) -> Result<Cell, &'static str> {
         let text = field.text.as_str();
         let is_text = field.is_quoted && (!quotes_all || self == ColumnType::Text);
         if let Some(text) = text.strip_prefix('\'').filter(|rest| self.needs_apostrophe(rest)) {
@@ -69,7 +69,7 @@ impl ColumnType {
             return Ok(Cell::Blob { hex: hex.to_owned() });
         }
         match self {
-            _ if self.is_numeric() => self.number(text.trim(), separator),
+            _ if self.is_numeric() => self.number(&numbers.plain(text.trim())?),
             // An empty field is `NULL`, whereas `""` is an empty text.
             _ if text.is_empty() && !field.is_quoted => Ok(Cell::Null),
             ColumnType::Any if !field.is_quoted => {
@@ -80,40 +80,36 @@ impl ColumnType {
     }
 
     /// Parses a field of a numeric column strictly. SQLite would store `1,5` as text, and compute with it as 1.
-    fn number(self, text: &str, separator: char) -> Result<Cell, &'static str> {
+    fn number(self, text: &str) -> Result<Cell, &'static str> {
         let [yes, no] =
             if self == ColumnType::Boolean { ["true t yes y on", "false f no n off"] } else { ["true", "false"] };
         let digits = text.trim_start_matches(['-', '+']);
-        let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
-        // Spreadsheets use semicolons in locales where `1.234` means 1234.
-        let may_be_thousands = separator == ';'
-            && !digits.starts_with('0')
-            && digits
-                .split_once('.')
-                .is_some_and(|(high, low)| matches!(high.len(), 1..=3) && low.len() == 3 && is_digits(low));
         match (text.parse(), text.parse::<f64>()) {
-            _ if text.is_empty() => Ok(Cell::Null),
+            // R, pandas and spreadsheets have these words for a missing number.
+            _ if text.is_empty() || is_among(text, "na n/a #n/a nan") => Ok(Cell::Null),
             _ if is_among(text, yes) || is_among(text, no) => Ok(Cell::Integer(is_among(text, yes).into())),
             (Ok(number), _) => Ok(Cell::Integer(number)),
             // This is a whole number beyond the range of `i64`, which only a float could hold.
             (_, Ok(_)) if self != ColumnType::Real && is_digits(digits) => {
                 Err("it would lose digits, so use a text column")
             }
-            (_, Ok(_)) if may_be_thousands => {
-                Err("the dot may be a thousands separator, so save the file with commas between its cells")
-            }
-            // Rust also parses `nan` and `infinity`. Accept only `inf`, which the shell itself prints.
+
+            // Rust also parses `infinity`. Accept only `inf`, which the shell itself prints.
             (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
             // SQLite has no type for dates, and suggests `NUMERIC` for them.
             _ if self == ColumnType::Numeric && begins_with_date(text) => Ok(Cell::Text(text.to_owned())),
             _ if self == ColumnType::Boolean => Err("write true or false, or import into a new table"),
-            _ => Err("write numbers like -1234.5, or import into a new table"),
+            _ => Err("write numbers like -1234.5, without a unit, or import into a new table"),
         }
     }
 }
 
 pub fn needs_quotes(text: &str) -> bool {
-    let is_special = text.trim().is_empty() || text == NULL_MARK || text == "NULL" || text.starts_with("\\x") || blob(text).is_some();
+    let is_special = text.trim().is_empty()
+        || text == NULL_MARK
+        || text == "NULL"
+        || text.starts_with("\\x")
+        || blob(text).is_some();
     is_special || text.contains(SEPARATORS) || text.contains(['"', '\r', '\n'])
 }
 

@@ -6,6 +6,7 @@ use serde_json::json;
 use slimcluster_script::{begins_with, is_among, words};
 
 use super::csv_cells::ColumnType;
+use super::csv_numbers::Numbers;
 use super::csv_rows::{Dialect, Field, SEPARATORS, filled_length, rows_of};
 use super::import::Content;
 use super::remote::{Cell, Remote, add_step};
@@ -48,7 +49,8 @@ impl Column {
     }
 }
 
-/// The columns of the table, or none if it does not exist. If the script itself defines the table, that runs as a trial first.
+/// The columns of the table, or none if it does not exist. If the script itself defines the table, that runs as a trial
+/// first.
 pub fn columns_of_table(
     remote: &mut Remote,
     table: &str,
@@ -57,11 +59,13 @@ pub fn columns_of_table(
 ) -> Result<Vec<Column>, Failure> {
     let ask = |remote: &mut Remote, steps: Option<Vec<u8>>| {
         let is_trial = steps.is_some();
-        let mut request = Request { steps: steps.unwrap_or_default(), is_atomic: is_trial, is_trial, ..Request::default() };
+        let mut request =
+            Request { steps: steps.unwrap_or_default(), is_atomic: is_trial, is_trial, ..Request::default() };
         add_step(&mut request.steps, &json!({ "sql": COLUMNS_QUERY, "params": [table] }));
         remote.texts(&request)
     };
-    let defines = |sql: &Sql| begins_with(&sql.text, &["create alter drop"]) && words(&sql.text).any(|word| names(word, table));
+    let defines =
+        |sql: &Sql| begins_with(&sql.text, &["create alter drop"]) && words(&sql.text).any(|word| names(word, table));
     let rows = match before.iter().rposition(|item| item.sql().is_some_and(defines)) {
         None => ask(remote, None)?,
         // The whole script would repeat all earlier imports, so the table's own statements get the first chance.
@@ -78,7 +82,7 @@ pub fn columns_of_table(
             "required" if kind == ColumnType::Text || declared.is_empty() => Role::RequiredText,
             _ if ["DATE", "TIMESTAMP"].iter().any(|word| declared.to_uppercase().contains(word)) => Role::Date,
             _ if is_among(&declared, "blob bytea") => Role::Binary,
- _ => Role::Plain,
+            _ => Role::Plain,
         };
         Column { name, kind, role }
     });
@@ -90,11 +94,21 @@ fn own_definition(table: &str, items: &[Item]) -> Option<Vec<u8>> {
     let mut own = Request::default();
     for item in items {
         match item {
-            Item::Import(source) if matches!(&source.content, Content::Csv { table: into, .. } if names(into, table)) => return None,
+            Item::Import(source)
+                if let Content::Csv { table: into, .. } = &source.content
+                    && names(into, table) =>
+            {
+                return None;
+            }
             Item::Sql(sql) if begins_with(&sql.text, &["create alter drop"]) => {
-                let head: Vec<_> = words(&sql.text).filter(|word| !is_among(word, "if not exists temp temporary unique ;")).take(4).collect();
+                let head: Vec<_> = words(&sql.text)
+                    .filter(|word| !is_among(word, "if not exists temp temporary unique ;"))
+                    .take(4)
+                    .collect();
                 match head[..] {
-                    [verb, kind, name, ref rest @ ..] if is_among(verb, "create drop") && is_among(kind, "table") && matches!(rest, [] | ["("]) => {
+                    [verb, kind, name, ref rest @ ..]
+                        if is_among(verb, "create drop") && is_among(kind, "table") && matches!(rest, [] | ["("]) =>
+                    {
                         if names(name, table) {
                             own.add(sql);
                         }
@@ -117,7 +131,8 @@ fn names(word: &str, table: &str) -> bool {
 /// The bytes of a title: the lines above the first one that names only columns of the table. It is 0 without such a
 /// line. A single name would prove too little, unless it is the table's only column.
 pub fn title_bytes(text: &str, table_columns: &[Column]) -> usize {
-    let is_column = |field: &Field| table_columns.iter().any(|it| it.name.trim().eq_ignore_ascii_case(field.text.trim()));
+    let is_column =
+        |field: &Field| table_columns.iter().any(|it| it.name.trim().eq_ignore_ascii_case(field.text.trim()));
     let mut start = 0;
     for line in text.split_inclusive(['\n', '\r']).filter(|_| !table_columns.is_empty()).take(2 * TITLE_LINES_MAX) {
         for separator in SEPARATORS {
@@ -141,13 +156,18 @@ pub fn by_name(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, 
     // `true`: an empty name at the end of the header does not count, even if it has quotes.
     let count = filled_length(head, true).max(1);
     if count > COLUMNS_MAX {
-        return Err(format!("the header names {count} columns, and a table has at most {COLUMNS_MAX}: check its line ends"));
+        return Err(format!(
+            "the header names {count} columns, and a table has at most {COLUMNS_MAX}: check its line ends"
+        ));
     }
     let mut columns: Vec<Column> = Vec::new();
     for (at, field) in head.iter().take(count).enumerate() {
         // Read the name like a text cell, which removes the apostrophe that the shell's own output may have added.
-        let name =
-            if let Ok(Cell::Text(name)) = ColumnType::Text.read(field, false, ',') { name } else { field.text.clone() };
+        let name = if let Ok(Cell::Text(name)) = ColumnType::Text.read(field, false, &mut Numbers::default()) {
+            name
+        } else {
+            field.text.clone()
+        };
         let name = name.trim().to_owned();
         let is_meant = |other: &&Column| other.name.trim().eq_ignore_ascii_case(&name);
         // Only a first column of row numbers may have no name.
@@ -180,4 +200,3 @@ pub fn title_hint(head: &[Field]) -> &'static str {
         _ => "",
     }
 }
-

@@ -9,15 +9,16 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use slimcluster_script::quoted;
 
-use crate::text::printable;
 use super::csv_cells::{is_hex, is_unreadable_date, needs_quotes};
 use super::csv_columns::{Column, Role, by_name, by_position, columns_of_table, title_bytes, title_hint};
-use super::csv_rows::{Dialect, Field, NULL_MARK, SEPARATORS, filled_length, rows_of, separator_of};
+use super::csv_numbers::Numbers;
+use super::csv_rows::{Dialect, Field, NULL_MARK, SEPARATORS, filled_length, rows_of, separator_of, without_padding};
 use super::import::{Content, Source};
 use super::remote::{Cell, Remote, add_step};
 use super::request::Request;
 use super::script::{Item, Sql};
 use crate::node::Failure;
+use crate::text::printable;
 
 /// The step of one row.
 #[derive(Serialize)]
@@ -41,8 +42,10 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     }
     let is_tsv = source.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv"));
     let separator = separator_of(text, is_tsv && !is_misnamed(text, &table_columns))?;
+    let text = &without_padding(text, separator);
     let title_lines = title.matches('\n').count() as u64;
-    let mut rows = rows_of(text, Dialect::of(text, separator)).map(|row| row.map(|(line, fields)| (line + title_lines, fields)));
+    let mut rows =
+        rows_of(text, Dialect::of(text, separator)).map(|row| row.map(|(line, fields)| (line + title_lines, fields)));
     let (_, head) = rows.next().ok_or("it is empty: its first line must name the columns".to_owned())??;
     // Needless quotes in the header show that the file quotes every field. Quotes then do not mark a text.
     let quotes_all = head.iter().any(|name| name.is_quoted && !needs_quotes(&name.text));
@@ -62,6 +65,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     // The last value in the column of row numbers, if the file has one.
     let mut counter = None;
     let mut warned = BTreeSet::new();
+    let mut numbers = Numbers::of(separator);
     for row in rows {
         let (line, fields) = row?;
         let filled = filled_length(&fields, quotes_all);
@@ -75,16 +79,20 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             let hint = title_hint(&head);
             return Err(format!("line {line} has {found} cells, but the first line names {named}{hint}").into());
         }
-        
+
         if columns[0].role == Role::RowNumber {
             counter = Some(check_row_number(counter, &fields[0].text, line)?);
         }
         let mut params = Vec::new();
         for (column, field) in columns.iter().zip(&fields).filter(|(it, _)| it.is_stored()) {
             let name = &column.name;
-            let cell = cell_of(column, field, quotes_all, separator);
+            let cell = cell_of(column, field, quotes_all, &mut numbers);
             let cell = cell.map_err(|reason| format!("line {line} has {:?} in the {reason}", field.text))?;
-            if column.role == Role::Date && !matches!(cell, Cell::Null) && is_unreadable_date(&field.text) && warned.insert(name) {
+            if column.role == Role::Date
+                && !matches!(cell, Cell::Null)
+                && is_unreadable_date(&field.text)
+                && warned.insert(name)
+            {
                 eprintln!(
                     "warning: line {line} has {:?} in the date column {name:?}. SQLite stores that, but does not \
                      read it as this date: write dates like 2024-01-31",
@@ -105,21 +113,33 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
 }
 
 /// The value of a field. An error has the column, and the remedy.
-fn cell_of(Column { name, kind, role }: &Column, field: &Field, quotes_all: bool, separator: char) -> Result<Cell, String> {
+fn cell_of(
+    Column { name, kind, role }: &Column,
+    field: &Field,
+    quotes_all: bool,
+    numbers: &mut Numbers,
+) -> Result<Cell, String> {
     let bare = if field.is_quoted { "" } else { field.text.as_str() };
     match bare {
         NULL_MARK => return Ok(Cell::Null),
-        // MySQL and SQL Server export this word. Quotes around all texts, or the column, may rule out its other meaning.
-        "NULL" if quotes_all || kind.is_numeric() || matches!(role, Role::Date | Role::Binary) => return Ok(Cell::Null),
+        // MySQL and SQL Server export this word. Quotes around all texts, or the column, may rule out its other
+        // meaning.
+        "NULL" if quotes_all || kind.is_numeric() || matches!(role, Role::Date | Role::Binary) => {
+            return Ok(Cell::Null);
+        }
         "NULL" if *role != Role::RequiredText => {
-            return Err(format!("column {name:?}, which is ambiguous: leave the cell empty for NULL, or quote it for the word"));
+            return Err(format!(
+                "column {name:?}, which is ambiguous: leave the cell empty for NULL, or quote it for the word"
+            ));
         }
         _ => {}
     }
-    if *role == Role::Binary && let Some(hex) = bare.strip_prefix("\\x").filter(|hex| is_hex(hex)) {
+    if *role == Role::Binary
+        && let Some(hex) = bare.strip_prefix("\\x").filter(|hex| is_hex(hex))
+    {
         return Ok(Cell::Blob { hex: hex.to_owned() });
     }
-    match kind.read(field, quotes_all, separator).map_err(|remedy| format!("numeric column {name:?}: {remedy}"))? {
+    match kind.read(field, quotes_all, numbers).map_err(|remedy| format!("numeric column {name:?}: {remedy}"))? {
         Cell::Null if *role == Role::RequiredText => Ok(Cell::Text(String::new())),
         cell => Ok(cell),
     }
@@ -144,4 +164,3 @@ fn check_row_number(last: Option<u64>, text: &str, line: u64) -> Result<u64, Str
         format!("line {line} has {text:?} in a column without a name: name it, or give pandas index=False")
     })
 }
-

@@ -1,5 +1,6 @@
 //! Detects the separator of a CSV file for `slimcluster sql --import`, and splits the file into rows and fields.
 
+use std::borrow::Cow;
 use std::io::Read as _;
 
 use slimcluster_script::quoted;
@@ -31,7 +32,9 @@ impl Dialect {
 
     /// Only its `NULL`s tell the text format from the tabs of a spreadsheet.
     pub fn of(text: &str, separator: char) -> Self {
-        let has_escapes = separator == '\t' && text.contains(NULL_MARK) && text.split(['\t', '\r', '\n']).any(|cell| cell == NULL_MARK);
+        let has_escapes = separator == '\t'
+            && text.contains(NULL_MARK)
+            && text.split(['\t', '\r', '\n']).any(|cell| cell == NULL_MARK);
         Dialect { separator, has_escapes }
     }
 }
@@ -48,8 +51,9 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
         let is_blank = |row: &Result<(u64, Vec<Field>), _>| {
             row.as_ref().is_ok_and(|(_, it)| it.iter().all(|it| it.text.trim().is_empty()))
         };
-        let mut widths =
-            rows_of(text, Dialect::of(text, *separator)).filter(|row| !is_blank(row)).map(|row| row.ok().map(|it| it.1.len()));
+        let mut widths = rows_of(text, Dialect::of(text, *separator))
+            .filter(|row| !is_blank(row))
+            .map(|row| row.ok().map(|it| it.1.len()));
         widths.next().is_some_and(|first| first.is_some() && widths.all(|width| width == first))
     };
     match candidates[..] {
@@ -73,16 +77,45 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
     }
 }
 
+/// Removes the space after each separator, if every separator has one, as in a file that a person has typed.
+pub fn without_padding(text: &str, separator: char) -> Cow<'_, str> {
+    let padded = format!("{separator} ");
+    if !text.lines().find(|line| !line.is_empty()).is_some_and(|head| head.contains(&padded)) {
+        return text.into();
+    }
+    let mut plain = String::new();
+    // Every second piece between quotes is outside of them.
+    for (at, piece) in text.split('"').enumerate() {
+        if at > 0 {
+            plain.push('"');
+        }
+        let is_padded = |cell: &str| cell.starts_with([' ', '\r', '\n']);
+        match at % 2 {
+            0 if !piece.split(separator).skip(1).all(is_padded) => return text.into(),
+            0 => plain += &piece.replace(&padded, separator.encode_utf8(&mut [0; 4])),
+            _ => plain += piece,
+        }
+    }
+    plain.into()
+}
+
 /// The fields of each row, with its line.
-pub fn rows_of(text: &str, Dialect { separator, has_escapes }: Dialect) -> impl Iterator<Item = Result<(u64, Vec<Field>), String>> {
+pub fn rows_of(
+    text: &str,
+    Dialect { separator, has_escapes }: Dialect,
+) -> impl Iterator<Item = Result<(u64, Vec<Field>), String>> {
     let first = text.split(['\r', '\n']).find(|line| !line.is_empty()).unwrap_or_default();
     let input = text.as_bytes().chain(&b"\n"[..]).chain(SENTINEL.as_bytes());
-    let reader =
-        csv::ReaderBuilder::new().has_headers(false).flexible(true).quoting(!has_escapes).delimiter(separator as u8).from_reader(input);
+    let reader = csv::ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .quoting(!has_escapes)
+        .delimiter(separator as u8)
+        .from_reader(input);
     // Excel names the separator in a line of its own.
     let records = reader.into_records().skip(usize::from(first == format!("sep={separator}")));
     records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == SENTINEL)).map(move |record| {
- let record = record.map_err(|error| error.to_string())?;
+        let record = record.map_err(|error| error.to_string())?;
         // The position of a record lies before the line breaks that precede it.
         let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
         let rest = text.get(start..).unwrap_or_default();
@@ -128,4 +161,3 @@ fn fields_of(record: &csv::StringRecord, mut raw: &str) -> Option<Vec<Field>> {
 pub fn filled_length(fields: &[Field], quotes_all: bool) -> usize {
     fields.iter().rposition(|it| (it.is_quoted && !quotes_all) || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
 }
-

@@ -10,12 +10,12 @@ use serde_json::json;
 use slimcluster_script::is_among;
 use ureq::SendBody;
 
-use super::{csv_file, text_file};
 use super::output::describe;
 use super::remote::{Cell, Part, Remote};
 use super::request::Request;
 use super::script::{self, Item};
 use super::transactions::normalize;
+use super::{csv_file, text_file};
 use crate::node::Failure;
 use crate::text::{line, number};
 

@@ -11,11 +11,11 @@ use rustyline::error::ReadlineError;
 use rustyline::{Behavior, Config, DefaultEditor};
 use slimcluster_script::is_complete;
 
-use super::text_file;
 use super::import::{Source, TableOptions};
 use super::output::Format;
 use super::remote::Remote;
 use super::shell::Shell;
+use super::text_file;
 use crate::node::{Failure, Node};
 use crate::os::signals;
 use crate::values;
@@ -71,17 +71,19 @@ pub struct Options {
     /// 3.50.
     ///
     /// A CSV file must begin with a header that contains the column names. A title above it is skipped if the table
-    /// exists. The import detects the separator from the header: comma, semicolon, tab or |. It skips empty rows and
-    /// generated columns. It also skips the unnamed index column that pandas writes, if its row numbers have no gaps.
-    /// The following rules for values also apply to --format csv.
+    /// exists. The import detects the separator from the header: comma, semicolon, tab or |. If a space follows every
+    /// separator, that space is left out. It skips empty rows and generated columns. It also skips the unnamed index
+    /// column that pandas writes, if its row numbers have no gaps. The following rules for values also apply to
+    /// --format csv.
     ///
     /// NULL is an empty cell, or \N without quotes. A row with only NULLs begins with \N, so that the import does not
     /// skip it as empty. In a NOT NULL text column, an empty cell is imported as an empty string. The word NULL without
     /// quotes is NULL in a column of numbers or dates, or if the header is quoted. In a text column that may be NULL,
     /// it is otherwise refused as ambiguous. A tab-separated file with a \N has the backslash escapes of PostgreSQL.
     ///
-    /// Numbers look like -1234.5. A numeric column rejects 12,50. In a semicolon-separated file, it also rejects 1.234,
-    /// because the point could be a thousands separator.
+    /// Numbers look like -1234.5. A numeric column also takes 12,50 and 1,234.5 and 1.234,5 and (7.25), and takes NA,
+    /// N/A and NaN as NULL. It refuses a unit, and 1,234 as ambiguous. So it does 1.234, if the file has semicolons or
+    /// a decimal comma.
     ///
     /// The booleans TRUE and FALSE are imported into a numeric column as 1 and 0. A BOOLEAN column also accepts t, f,
     /// yes and no.
@@ -118,8 +120,6 @@ pub fn run(options: Options) -> Result<(), Failure> {
     };
     result.and(shell.finish())
 }
-
-
 
 fn run_interactive(shell: &mut Shell) -> Result<(), ReadlineError> {
     let is_interrupted = Arc::clone(&shell.remote.is_interrupted);

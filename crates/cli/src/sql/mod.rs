@@ -1,11 +1,13 @@
 //! `slimcluster sql`: a shell for a database of a running cluster. The SQL runs on the node.
 //!
-//! Reading order: `input` (options and the terminal), `text_file`, `shell`, `script` (from text to items), `transactions`, `request`
-//! (from items to a body), `remote`, `output`. Then `import`, `dump`, and for CSV `csv_rows`, `csv_cells`, `csv_columns`, `csv_file`.
+//! Reading order: `input` (options and the terminal), `text_file`, `shell`, `script` (from text to items),
+//! `transactions`, `request` (from items to a body), `remote`, `output`. Then `import`, `dump`, and for CSV `csv_rows`,
+//! `csv_cells`, `csv_columns`, `csv_file`.
 
 mod csv_cells;
 mod csv_columns;
 mod csv_file;
+mod csv_numbers;
 mod csv_rows;
 mod dump;
 mod import;

@@ -101,9 +101,9 @@ pub struct Rows {
 
 /// Adds one line to the body of a request.
 pub fn add_step(body: &mut Vec<u8>, step: &impl Serialize) {
- // A vector takes all bytes, and a step has only texts as keys.
- let _ = serde_json::to_writer(&mut *body, step);
- body.push(b'\n');
+    // A vector takes all bytes, and a step has only texts as keys.
+    let _ = serde_json::to_writer(&mut *body, step);
+    body.push(b'\n');
 }
 
 impl Outcome {

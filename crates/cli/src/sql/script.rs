@@ -1,16 +1,15 @@
 //! Parses the input of the SQL shell into *items*: statements, and dot commands as in `sqlite3`. It also reads the
 //! files that `.read` and `.import` name. Nothing runs yet, so a wrong dot command is found before any write.
 
-
 use std::rc::Rc;
 
 use clap::ValueEnum as _;
 use slimcluster::settings;
-use slimcluster_script::{Kind,  is_among, split};
+use slimcluster_script::{Kind, is_among, split};
 
-use super::text_file;
 use super::import::Source;
 use super::output::{DisplayCommand, Format};
+use super::text_file;
 
 const HELP: &str = "\
 .tables [PATTERN]          lists the tables and views
@@ -113,8 +112,6 @@ pub fn items_of(sql: Sql, depth: usize) -> Result<Vec<Item>, String> {
         _ => Ok(vec![Item::Sql(sql)]),
     }
 }
-
-
 
 fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
     let Some(line) = sql.text.strip_prefix('.') else { return Ok(Vec::new()) };

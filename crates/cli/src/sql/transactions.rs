@@ -40,9 +40,15 @@ pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String>
         };
         let mut ends = false;
         match (&sql.kind, &mut open) {
-            (Kind::Begin, None) => open = Some(OpenTransaction { at: normalized.len(), savepoints: None, has_only_pragmas: true }),
+            (Kind::Begin, None) => {
+                open = Some(OpenTransaction { at: normalized.len(), savepoints: None, has_only_pragmas: true })
+            }
             (Kind::Savepoint(name), None) => {
-                open = Some(OpenTransaction { at: normalized.len(), savepoints: Some(vec![name.clone()]), has_only_pragmas: false });
+                open = Some(OpenTransaction {
+                    at: normalized.len(),
+                    savepoints: Some(vec![name.clone()]),
+                    has_only_pragmas: false,
+                });
                 normalized.push(Item::Sql(Sql { text: "BEGIN".to_owned(), kind: Kind::Begin, ..sql.clone() }));
             }
             (Kind::Begin, Some(_)) if !is_import => return Err(sql.refuse("a transaction is open already")),

@@ -114,6 +114,22 @@ async fn each_format_keeps_the_values_and_text_stays_text() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_of_a_spreadsheet_or_a_person_gives_the_rows_of_a_clean_one() {
+    let shell = Shell::start().await;
+    for content in [
+        "name;price\na, b;1.234,5\nc;(7,25)\nd;#N/A\n",
+        "name, price\n\"a, b\", \"1,234.5\"\nc, −7.25\nd,\n",
+        "price, name\n1234.5, \"a, b\"\n-7.25, c\nNA, d\n",
+    ] {
+        shell.import("items.csv", content).unwrap();
+        assert_eq!(shell.items(), "id,name,price\n1,\"a, b\",1234.5\n2,c,-7.25\n3,d,\n", "{content}");
+        shell.run("shop --write", "DELETE FROM items").unwrap();
+    }
+    shell.import("items.csv", "price,name\n1, a\n").unwrap();
+    assert_eq!(shell.items(), "id,name,price\n1, a,1.0\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_import_is_whole_or_changes_nothing() {
     let shell = Shell::start().await;
     for (name, content, expected) in [
@@ -122,7 +138,7 @@ async fn an_import_is_whole_or_changes_nothing() {
         ("items.csv", b"id,name\n1,\"a\n2,b\n", "line 2 opens a quote"),
         ("items.csv", b"id,name\n1,caf\xe9\n", "line 2 is not UTF-8"),
         ("items.csv", b"name,Name\na,b\n", "column 2 needs a name"),
-        ("items.csv", b"name;price\na;1,5\n", "line 2 has \"1,5\" in the numeric column"),
+        ("items.csv", b"name;price\na;1,234\n", "line 2 has \"1,234\" in the numeric column"),
         ("items.csv", b"name\n\"Weird\" Al\n", "line 2 has text after a closing quote"),
         ("a.sql", b"PRAGMA writable_schema=ON; UPDATE sqlite_master SET sql = 'CREATE TABLE ('", "Nothing has changed"),
         ("a.sql", b".read a.sql", "read each other"),
@@ -173,12 +189,32 @@ async fn an_import_is_whole_or_changes_nothing() {
 async fn the_exports_of_other_programs_give_the_rows_of_a_clean_file() {
     let shell = Shell::start().await;
     shell.run("shop --write", "CREATE TABLE people (id INTEGER, name TEXT, left DATE, photo BLOB)").unwrap();
-    let expected = r#"[{"id":1,"name":"\"A\"\tb\\","left":null,"photo":{"hex":"00ff"}},{"id":null,"name":null,"left":"2024-01-31","photo":null}]"#;
+    let expected = concat!(
+        r#"[{"id":1,"name":"\"A\"\tb\\","left":null,"photo":{"hex":"00ff"}},"#,
+        r#"{"id":null,"name":null,"left":"2024-01-31","photo":null}]"#
+    );
     for (program, name, content) in [
-        ("PostgreSQL", "people.tsv", "id\tname\tleft\tphoto\n1\t\"A\"\\tb\\\\\t\\N\t\\\\x00ff\n\\N\t\\N\t2024-01-31\t\\N\n"),
-        ("PostgreSQL as CSV", "people.csv", "id,name,left,photo\n1,\"\"\"A\"\"\tb\\\",\\N,\\x00ff\n\\N,\\N,2024-01-31,\n"),
-        ("phpMyAdmin", "people.csv", "\"id\",\"name\",\"left\",\"photo\"\n\"1\",\"\"\"A\"\"\tb\\\",NULL,x'00ff'\nNULL,NULL,\"2024-01-31\",NULL\n"),
-        ("a report", "people.csv", "People, by id;;;\r\n;;;\r\nID;Name;Left;Photo\r\n1;\"\"\"A\"\"\tb\\\";;x'00ff'\r\n;;2024-01-31;\r\n"),
+        (
+            "PostgreSQL",
+            "people.tsv",
+            "id\tname\tleft\tphoto\n1\t\"A\"\\tb\\\\\t\\N\t\\\\x00ff\n\\N\t\\N\t2024-01-31\t\\N\n",
+        ),
+        (
+            "PostgreSQL as CSV",
+            "people.csv",
+            "id,name,left,photo\n1,\"\"\"A\"\"\tb\\\",\\N,\\x00ff\n\\N,\\N,2024-01-31,\n",
+        ),
+        (
+            "phpMyAdmin",
+            "people.csv",
+            "\"id\",\"name\",\"left\",\"photo\"\n\"1\",\"\"\"A\"\"\tb\\\",NULL,x'00ff'\n\
+             NULL,NULL,\"2024-01-31\",NULL\n",
+        ),
+        (
+            "a report",
+            "people.csv",
+            "People, by id;;;\r\n;;;\r\nID;Name;Left;Photo\r\n1;\"\"\"A\"\"\tb\\\";;x'00ff'\r\n;;2024-01-31;\r\n",
+        ),
     ] {
         shell.import(name, content).expect(program);
         let rows = shell.run("shop --write --format=json", "SELECT * FROM people; DELETE FROM people").unwrap();

@@ -38,8 +38,8 @@ const OUTSIDE: &[&str] =
 const TYPES: &[&str] =
     &["", "TEXT", "INTEGER", "REAL", "NUMERIC", "BOOLEAN", "BLOB", "BINARY(16)", "DATE", "VARCHAR(9)"];
 const PIECES: &[&str] = &[
-    "", " ", "a", "1", "007", "1.5", "inf", "TRUE", "NULL", "\\x00", "x'00'", "\\N", "'", "\"", "=", "-", ",", ";", "|", "\t", "\r",
-    "\n", "\0", "日",
+    "", " ", "a", "1", "007", "1.5", "inf", "TRUE", "NULL", "\\x00", "x'00'", "\\N", "'", "\"", "=", "-", ",", ";",
+    "|", "\t", "\r", "\n", "\0", "日",
 ];
 
 /// The last one inserts a row before its parent, in a script that begins like a dump.

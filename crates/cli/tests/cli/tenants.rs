@@ -55,12 +55,16 @@ impl Service {
 
     /// Runs a command for a running node.
     async fn ask(&self, node: usize, line: &str) -> Result<String, String> {
+        self.while_serving(node, |address| self.cli(&format!("{line} --url http://{address}"))).await
+    }
+
+    async fn while_serving<T>(&self, node: usize, client: impl FnOnce(SocketAddr) -> T) -> T {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, node) = (listener.local_addr().unwrap(), self.nodes.node(node));
         let routes = node.admin_router::<()>().merge(node.ops_router());
         let server = axum::serve(listener, routes.into_make_service_with_connect_info::<SocketAddr>());
         let server = tokio::spawn(server.into_future());
-        let said = self.cli(&format!("{line} --url http://{address}"));
+        let said = client(address);
         server.abort();
         said
     }
@@ -169,6 +173,26 @@ async fn an_operator_creates_exports_replaces_and_removes_a_database() {
     assert_eq!(json(&service.ask(2, "databases list --json").await.unwrap()), json(&listed));
     service.ask(1, "databases remove acme --yes").await.unwrap();
     assert_eq!(service.ask(0, "databases list --json").await.unwrap(), "[]\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_confirmation_does_not_reach_a_later_database_of_the_same_name() {
+    let service = Service::start().await;
+    let post = async |action: &str| {
+        let url = |address| format!("http://{address}/admin/slimcluster/database/{action}");
+        service.while_serving(0, |address| ureq::post(url(address)).send_empty()?.body_mut().read_to_string()).await
+    };
+    service.nodes[0].create("acme").await.unwrap();
+    let listed: serde_json::Value = serde_json::from_str(&post("list?name=").await.unwrap()).unwrap();
+    let creation = listed[0]["creation"].as_u64().unwrap();
+    service.nodes[1].remove("acme").await.unwrap();
+    let later = connect(&service.nodes[1].create("acme").await.unwrap());
+    first_row(&later, 7);
+    for action in ["replace", "remove"] {
+        let refused = post(&format!("{action}?name=acme@{creation}")).await;
+        assert!(matches!(refused, Err(ureq::Error::StatusCode(404))), "{action}: {refused:?}");
+    }
+    assert_eq!(rows(&later), [7]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,13 +3,13 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import test from 'node:test';
-import { assertUsable, enterToken, openPage, press, sees, startAgent } from './setup.mjs';
+import { assertUsable, enterToken, openPage, press, sees, startNode } from './setup.mjs';
 
 const KEY = '0123456789abcdef'.repeat(4);
 const LONG = 'w'.repeat(60);
 
 test('a node with a key', { timeout: 240_000 }, async t => {
-  const { address, token } = await startAgent(t, 18_111, { KEY, OPS: '127.0.0.1:18113', NAME: LONG, CLUSTER: LONG });
+  const { address, token } = await startNode(t, 18_111, { KEY, OPS: '127.0.0.1:18113', NAME: LONG, CLUSTER: LONG });
   const post = (path, body) => fetch(address + path, { method: 'POST', headers: { authorization: `Bearer ${token('admin')}` }, body });
   assert((await post('/v1/queues/mail/jobs', '"hello"')).ok);
   const { page, errors, row } = await openPage(t);
@@ -101,11 +101,11 @@ test('a node with a key', { timeout: 240_000 }, async t => {
 
 test('a node without a key', { timeout: 120_000 }, async t => {
   const { page } = await openPage(t);
-  const open = await startAgent(t, 18_115, {});
+  const open = await startNode(t, 18_115, {});
   await page.goto(`${open.address}/cluster/ui`);
   await press(page, 'Snapshot');
   await sees(page.locator('#notice'), 'a1 has saved its state');
-  const closed = await startAgent(t, 18_117, { REQUIRE_TOKEN: 'true' });
+  const closed = await startNode(t, 18_117, {}, ['jobs']);
   await page.goto(`${closed.address}/cluster/ui`);
   await sees(page.getByRole('status'), 'set SLIMCLUSTER_KEY');
   assert.equal(await page.getByRole('button').count(), 0);

@@ -27,16 +27,16 @@ export async function startCopies(t, program, firstPort, variables) {
   return { dev, address, leader };
 }
 
-/** One agent, whose HTTP server has this port. */
-export async function startAgent(t, port, variables) {
+/** One node, whose HTTP server has this port. */
+export async function startNode(t, port, variables, [program, ...options] = ['slimcluster', 'agent']) {
   const data = mkdtempSync(`${tmpdir()}/slimcluster-page-`);
   const settings = { NAME: 'a1', CLUSTER: 'shop', NODES: '1', DATA: data, HTTP: `127.0.0.1:${port}`, PORT: String(port + 1), ...variables };
   const env = { RUST_LOG: 'error', ...Object.fromEntries(Object.entries(settings).map(([name, value]) => [`SLIMCLUSTER_${name}`, value])) };
-  const agent = spawn(built('slimcluster'), ['agent'], { stdio: 'inherit', env });
-  const ended = new Promise(done => agent.on('exit', done));
-  t.after(async () => { agent.kill('SIGKILL'); await ended; rmSync(data, { recursive: true }); });
+  const node = spawn(built(program), options, { stdio: 'inherit', env });
+  const ended = new Promise(done => node.on('exit', done));
+  t.after(async () => { node.kill('SIGKILL'); await ended; rmSync(data, { recursive: true }); });
   const address = `http://127.0.0.1:${port}`;
-  await until('ready agent', async () => (await fetch(`${address}/readyz`)).ok);
+  await until('ready node', async () => (await fetch(`${address}/readyz`)).ok);
   return { address, token: scope => execFileSync(built('slimcluster'), ['token', '--scope', scope], { env }).toString().trim() };
 }
 

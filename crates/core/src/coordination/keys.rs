@@ -141,7 +141,11 @@ impl Keys {
     }
 
     /// Like [`Keys::changes`], but also with those that a compaction has just forgotten.
-    pub(super) fn changes_for_notifier(&self, after: Position, through: Index) -> Option<impl Iterator<Item = (&Position, &Change)>> {
+    pub(super) fn changes_for_notifier(
+        &self,
+        after: Position,
+        through: Index,
+    ) -> Option<impl Iterator<Item = (&Position, &Change)>> {
         let last = Position::end_of(self.revision_at(through)).max(after);
         let earlier = match &self.compacted {
             _ if after >= self.forgotten => None,
@@ -164,7 +168,7 @@ impl Keys {
     pub(super) fn rebase(&mut self, entry: Index, base: u64) {
         if base > self.base {
             self.base = base;
- self.compacted = None;
+            self.compacted = None;
             self.forgotten = Position { revision: self.revision_at(entry), number: 0 };
         }
     }
@@ -238,9 +242,9 @@ impl Keys {
         let number = if last.revision == revision { last.number + 1 } else { 0 };
         self.changes_bytes += change.bytes();
         self.changes.insert_mut(Position { revision, number }, change);
- if self.changes.size() == COMPACTED_KEPT_FOR_CHANGES {
- self.compacted = None;
- }
+        if self.changes.size() == COMPACTED_KEPT_FOR_CHANGES {
+            self.compacted = None;
+        }
         self.forget_change();
     }
 

@@ -64,7 +64,7 @@ impl Observer {
             last_key_change: Position::default(),
             last_key_entry: Index(0),
             seen_grants: GrantPosition::default(),
- woken_clients: Woken::All,
+            woken_clients: Woken::All,
             shards_stamp: Default::default(),
             shard_changes: 0,
             usage: [0; 3],

@@ -391,7 +391,7 @@ impl Coordination {
                 let presence = Presence { until, ..presence.clone() };
                 self.presences.put(owner, presence);
                 self.client_granted = cx.index();
- self.client_grants.push(owner);
+                self.client_grants.push(owner);
             }
         }
     }

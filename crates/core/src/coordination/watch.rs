@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn a_notifier_that_lags_behind_a_compaction_reports_no_gap() {
-        let (mut keys, mut notifier) = (Keys::default(), super::super::Notifier::default());
+        let (mut keys, mut notifier) = (Keys::default(), Notifier::default());
         put(&mut keys, 3, "before");
         keys.compact();
         put(&mut keys, 5, "after");

@@ -133,9 +133,11 @@ impl<'a> Call<'a> {
     ) -> Answer {
         let responses = handle(Arc::clone(self.node), self.encoding.decode(self.body, bytes_max));
         let (node, encoding) = (Arc::clone(self.node), self.encoding);
- let chunks = match self.encoding {
+        let chunks = match self.encoding {
             // Each item of `responses` is a batch of messages that were ready together. gRPC writes it as one chunk.
-            Encoding::Grpc(_) => responses.and_then(move |all| encoding.encode(Arc::clone(&node), all, grpc::encode)).boxed(),
+            Encoding::Grpc(_) => {
+                responses.and_then(move |all| encoding.encode(Arc::clone(&node), all, grpc::encode)).boxed()
+            }
             // Some clients of the gateway expect each message in a chunk of its own.
             Encoding::Json => (responses.map_ok(|all| stream::iter(all).map(Ok)).try_flatten())
                 .and_then(move |one| encoding.encode(Arc::clone(&node), vec![one], gateway::encode_items))
@@ -162,7 +164,7 @@ impl<'a> Call<'a> {
     ) -> Result<Answer> {
         let mut requests = self.encoding.decode(self.body, bytes_max);
         let (node, encoding) = (Arc::clone(self.node), self.encoding);
- let receive = async move {
+        let receive = async move {
             match (requests.try_next().await?, encoding) {
                 (Some(request), _) if requests.try_next().await?.is_none() => Ok(request),
                 // In the gateway, an empty body means a request with default values.
@@ -187,23 +189,28 @@ impl Encoding {
         }
     }
 
-/// Encodes responses with `write`, which also gets their size as protobuf. Large ones are encoded on a blocking thread,
-/// so that they do not stall other tasks.
-async fn encode<R: Message>(self, node: Arc<Node>, messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -> Result<Bytes> {
-    match messages.iter().map(R::encoded_len).sum() {
-        bytes @ ..MESSAGE_BYTES_MAX => Ok(write(&messages, bytes)),
-        // gRPC clients accept no larger message.
-        bytes if bytes > i32::MAX as usize => Err(Refusal::AnswerTooLarge.into()),
-        bytes => {
-            // JSON has base64, and is built in two steps.
-            let copies = if let Encoding::Json = self { 4 } else { 1 };
-            let memory = node.answer_memory.reserve(bytes as u64 * copies, AnswerMemory::limit(node.cluster()))?;
-            let encoded = tokio::task::spawn_blocking(move || memory.attach_to(write(&messages, bytes)));
-            // Apart from a panic, the task fails only if the runtime shuts down.
-            Ok(encoded.await.or(Err(Refusal::Stopped))?)
+    /// Encodes responses with `write`, which also gets their size as protobuf. Large ones are encoded on a blocking
+    /// thread, so that they do not stall other tasks.
+    async fn encode<R: Message>(
+        self,
+        node: Arc<Node>,
+        messages: Vec<R>,
+        write: fn(&[R], usize) -> Bytes,
+    ) -> Result<Bytes> {
+        match messages.iter().map(R::encoded_len).sum() {
+            bytes @ ..MESSAGE_BYTES_MAX => Ok(write(&messages, bytes)),
+            // gRPC clients accept no larger message.
+            bytes if bytes > i32::MAX as usize => Err(Refusal::AnswerTooLarge.into()),
+            bytes => {
+                // JSON has base64, and is built in two steps.
+                let copies = if let Encoding::Json = self { 4 } else { 1 };
+                let memory = node.answer_memory.reserve(bytes as u64 * copies, AnswerMemory::limit(node.cluster()))?;
+                let encoded = tokio::task::spawn_blocking(move || memory.attach_to(write(&messages, bytes)));
+                // Apart from a panic, the task fails only if the runtime shuts down.
+                Ok(encoded.await.or(Err(Refusal::Stopped))?)
+            }
         }
     }
-}
 }
 
 /// Passes on `chunks` up to the first error. If `interruption` completes first, its status is that error.

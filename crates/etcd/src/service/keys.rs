@@ -132,7 +132,7 @@ impl Node {
         // The permits limit the threads for large reads. The thread keeps its permit, even if the client gives up.
         let permit = Arc::clone(&self.large_reads).acquire_owned().await;
         let memory = AnswerMemory::limit(self.cluster());
- let large = tokio::task::spawn_blocking(move || {
+        let large = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             answer(&mut Budget::for_blocking_thread(memory))
         });

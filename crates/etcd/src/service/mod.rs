@@ -36,8 +36,8 @@ mod members;
 mod node;
 mod watches;
 
+pub use answer_memory::AnswerMemory;
 pub use background::attach_when_used;
 pub use maintenance::VERSION;
 pub use members::URL_TAG;
-pub use answer_memory::AnswerMemory;
 pub use node::{Node, Requests, Responses, Result};

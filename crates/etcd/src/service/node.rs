@@ -59,7 +59,7 @@ impl Node {
             open_result: watch::Sender::new(Err(Refusal::NoLeader.into())),
             large_reads: Arc::new(Semaphore::new(LARGE_READS_MAX)),
             answer_memory: AnswerMemory::default(),
- large_write: Semaphore::new(1),
+            large_write: Semaphore::new(1),
             leader_changes: AtomicU64::new(0),
             failed_commands: AtomicU64::new(0),
         }

@@ -34,7 +34,7 @@ impl Budget {
 
     /// The largest message that clients of gRPC accept, or the memory that is left for it.
     pub fn for_blocking_thread(memory: u64) -> Self {
- Budget(memory.min(i32::MAX as u64))
+        Budget(memory.min(i32::MAX as u64))
     }
 
     #[cfg(test)]

@@ -35,7 +35,9 @@ pub(super) async fn retry(queue: &Queue<()>, ids: Vec<JobId>) -> Result<u64> {
 /// Deletes those of the jobs that still have this state. Returns their number.
 pub(super) async fn delete(queue: &Queue<()>, state: JobState, mut ids: Vec<JobId>) -> Result<u64> {
     let command = match state {
-        JobState::Running => return Err(ExtensionError::not_applied(400, "cancel or release each running job instead").into()),
+        JobState::Running => {
+            return Err(ExtensionError::not_applied(400, "cancel or release each running job instead").into());
+        }
         JobState::Dead => Command::Delete,
         JobState::Delayed | JobState::Ready => Command::Cancel,
     };

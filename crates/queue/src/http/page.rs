@@ -19,7 +19,8 @@ use crate::service::QueueService;
 use crate::state::{Backlog, Cursor};
 use crate::{JobFilter, JobId, JobState, Queue, StoredJob};
 
-/// `jobs` lists jobs, `ids` only their ids, and `job` shows one. The other actions change the queue, so they are logged.
+/// `jobs` lists jobs, `ids` only their ids, and `job` shows one. The other actions change the queue, so they are
+/// logged.
 const READ_ONLY_ACTIONS: &[&str] = &["jobs", "ids", "job"];
 const JOBS_SHOWN: usize = 25;
 /// Lists show only the beginning of a payload: the dashboard polls every second, and a payload may have 1 MiB.

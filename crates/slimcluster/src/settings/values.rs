@@ -3,8 +3,8 @@
 //! The parsers tolerate what editors, templates and container platforms add, such as quotes and line ends. Each error
 //! is the remedy, such as "give true or false".
 
-use std::io::Read as _;
 use std::ffi::OsStr;
+use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, is_separator};
 use std::str::FromStr;
@@ -213,7 +213,10 @@ pub fn text_in(file: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(file).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| error.to_string())? as u64 > BYTES_MAX {
-        return Err(format!("it has more than {} MiB, so it is no key or certificate: check the path", BYTES_MAX >> 20));
+        return Err(format!(
+            "it has more than {} MiB, so it is no key or certificate: check the path",
+            BYTES_MAX >> 20
+        ));
     }
     // A line end that a shell has appended to UTF-16 is half a character.
     Ok(encoding_rs::UTF_8.decode(&bytes).0.trim_end_matches(char::REPLACEMENT_CHARACTER).to_owned())

@@ -12,8 +12,8 @@
 //! file), `hooks` (its callbacks), `veto` (turns a statement's false result into an error), `early_commit` (commits
 //! before the first row of `RETURNING`), `refusals` and `columns` (stop what cannot be made right), `wal_answers`,
 //! `private_fields` (all access to SQLite's private memory), `handle` (this crate's own connections), `operator` (that
-//! of a shell), `client` (that of a client of libSQL), `direct` (the VFS of `Database`), `memory` (limits the memory of statements in the shell and in
-//! `Database`).
+//! of a shell), `client` (that of a client of libSQL), `direct` (the VFS of `Database`), `memory` (limits the memory of
+//! statements in the shell and in `Database`).
 //!
 //! # What the VFS assumes about SQLite
 //!

@@ -112,15 +112,19 @@ impl Databases {
     }
 
     /// With a `creation`, a later database of this name counts as not found.
-    pub(crate) fn remove_creation<'a>(&'a self, name: &'a str, creation: Option<u64>) -> BoxFuture<'a, Result<(), Error>> {
+    pub(crate) fn remove_creation<'a>(
+        &'a self,
+        name: &'a str,
+        creation: Option<u64>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let not_found = || Error::NotFound { name: name.to_owned() };
             // An unknown name must not raise the format.
             let db = self.open(name).await?;
- if creation.is_some_and(|creation| creation != db.replica.creation()) {
- return Err(not_found());
- }
- self.catalog.bring_into_force().await.map_err(refusal)?;
+            if creation.is_some_and(|creation| creation != db.replica.creation()) {
+                return Err(not_found());
+            }
+            self.catalog.bring_into_force().await.map_err(refusal)?;
             let id = db.replica.slot.as_ref().and_then(|slot| slot.id()).ok_or_else(not_found)?;
             match self.submit(CatalogCommand::Remove { id }).await? {
                 CatalogReply::Done => Ok(()),

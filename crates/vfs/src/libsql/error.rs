@@ -66,8 +66,8 @@ impl SqlError {
     }
 
     pub fn expired() -> Self {
-        let message = "nothing has run: the stream was idle for too long, its node has stopped, or its baton is used or \
-                       belongs to another token. Begin the transaction again";
+        let message = "nothing has run: the stream was idle for too long, its node has stopped, or its baton is used \
+                       or belongs to another token. Begin the transaction again";
         SqlError::new("STREAM_EXPIRED", message)
     }
 

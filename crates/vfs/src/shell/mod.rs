@@ -23,8 +23,8 @@
 //! a person types or an upload arrives.
 //!
 //! Reading order: `databases`, `request`, `steps` (its lines), `connections` (between requests), `script` (all
-//! statements), `runner` (one of them), `drop_guard`, `tally` (counts rows), `output`, `memory_budget`, `error`, `table`,
-//! `reused_keys`.
+//! statements), `runner` (one of them), `drop_guard`, `tally` (counts rows), `output`, `memory_budget`, `error`,
+//! `table`, `reused_keys`.
 
 mod connections;
 mod databases;

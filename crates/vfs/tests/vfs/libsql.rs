@@ -280,7 +280,8 @@ async fn dropping_a_parent_table_does_not_empty_its_children() {
     let own = connect(&test[0].shop);
     run(
         &own,
-        "CREATE TABLE child (a REFERENCES t (a) ON DELETE CASCADE); INSERT INTO t VALUES (1); INSERT INTO child VALUES (1)",
+        "CREATE TABLE child (a REFERENCES t (a) ON DELETE CASCADE);
+         INSERT INTO t VALUES (1); INSERT INTO child VALUES (1)",
     );
     assert_eq!(client.run(&["DROP TABLE t"]).await, ["SQLITE_CONSTRAINT"]);
     assert_eq!(client.run(&["BEGIN", "DROP TABLE t", "COMMIT"]).await, ["ok", "ok", "SQLITE_CONSTRAINT"]);
@@ -290,9 +291,17 @@ async fn dropping_a_parent_table_does_not_empty_its_children() {
 
 /// It has each kind of request, condition and value.
 fn rich_pipeline() -> Value {
-    let step = |condition: Value, number: i64| json!({ "condition": condition, "stmt": { "sql_id": 1, "named_args": [{ "name": "n", "value": { "type": "integer", "value": number.to_string() } }] } });
+    let step = |condition: Value, number: i64| {
+        let value = json!({ "type": "integer", "value": number.to_string() });
+        json!({ "condition": condition, "stmt": { "sql_id": 1, "named_args": [{ "name": "n", "value": value }] } })
+    };
     let [ok, failed] = ["ok", "error"].map(|kind| move |step: u32| json!({ "type": kind, "step": step }));
-    let values = json!([{ "type": "null" }, { "type": "float", "value": 0.1 }, { "type": "text", "value": "\"\u{0}é" }, { "type": "blob", "base64": "AP8=" }]);
+    let values = json!([
+        { "type": "null" },
+        { "type": "float", "value": 0.1 },
+        { "type": "text", "value": "\"\u{0}é" },
+        { "type": "blob", "base64": "AP8=" },
+    ]);
     json!({ "baton": null, "requests": [
         { "type": "sequence", "sql": "DELETE FROM t; /* ; */ SELECT 1; -- end" },
         { "type": "store_sql", "sql_id": 1, "sql": "INSERT INTO t VALUES (:n)" },
@@ -325,10 +334,14 @@ async fn each_request_of_the_protocol_gets_its_result() {
     );
     let inserted = |id: &str| json!({ "cols": [], "rows": [], "affected_row_count": 1, "last_insert_rowid": id });
     let duplicate = json!({ "code": "SQLITE_CONSTRAINT", "message": "UNIQUE constraint failed: t.a" });
-    let steps = json!({ "step_results": [inserted("1"), null, inserted("2"), null], "step_errors": [null, duplicate, null, null] });
+    let steps = json!({
+        "step_results": [inserted("1"), null, inserted("2"), null],
+        "step_errors": [null, duplicate, null, null],
+    });
     assert_eq!(results[2]["response"]["result"], steps);
     let columns = json!([{ "name": "a", "decltype": null }, { "name": "one", "decltype": null }]);
-    let described = json!({ "params": [{ "name": null }, { "name": "@b" }], "cols": columns, "is_explain": false, "is_readonly": true });
+    let params = json!([{ "name": null }, { "name": "@b" }]);
+    let described = json!({ "params": params, "cols": columns, "is_explain": false, "is_readonly": true });
     assert_eq!(results[3]["response"]["result"], described);
     let mut values = rich_pipeline()["requests"][4]["stmt"]["args"].take();
     values[3]["base64"] = "AP8".into();

@@ -12,7 +12,6 @@ use std::future::{Ready, ready};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use serde::Serialize;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -21,6 +20,7 @@ use axum::routing::future::RouteFuture;
 use futures_util::future::Either;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{Method, StatusCode};
+use serde::Serialize;
 use slimcluster_seal::Scope;
 use tower::Service;
 use tower::layer::layer_fn;

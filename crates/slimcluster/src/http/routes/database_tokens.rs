@@ -1,7 +1,7 @@
 //! Authorization for SQL over HTTP, and the API tokens that are limited to one database.
 //!
-//! Such a token is `SCOPE.NAME.CREATION.SIGNATURE`. The cluster key signs it, so no node stores it. `CREATION` tells the
-//! database from a later one with the same name.
+//! Such a token is `SCOPE.NAME.CREATION.SIGNATURE`. The cluster key signs it, so no node stores it. `CREATION` tells
+//! the database from a later one with the same name.
 
 use std::sync::atomic::Ordering;
 

@@ -85,7 +85,8 @@ impl Cluster {
     /// * `GET /cluster/nodes`: a list with the same from each other node that answers, without `members`. With
     ///   `?name=NAME`, only that node is asked.
     /// * `GET /cluster/ui`: the dashboard, which shows the whole cluster. `GET /cluster/now` has its data.
-    ///   `GET /cluster/live` sends that each second as server-sent events, for up to 32 operators and 32 other viewers. Further viewers are refused.
+    ///   `GET /cluster/live` sends that each second as server-sent events, for up to 32 operators and 32 other viewers.
+    ///   Further viewers are refused.
     pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.page_routes().with_state(())
     }

@@ -207,7 +207,7 @@ impl Watch {
     /// Waits for the next batch of changes, but not beyond `next_check`. Returns `None` if the node has stopped.
     async fn receive_batch(&mut self) -> Option<()> {
         self.advance_if_idle();
- let events = self.events.as_mut()?;
+        let events = self.events.as_mut()?;
         let continues = match timeout_at(self.next_check, events.recv()).await {
             // `hear` queues the changes. It returns false if the batch only says that changes were skipped.
             Ok(Ok(batch)) => self.watcher.hear(&batch),
@@ -217,8 +217,8 @@ impl Watch {
             Err(_) => {
                 // The check is due. Go on only if this node has a leader, and has no sign that it lags behind.
                 self.next_check = Instant::now() + CHECK_INTERVAL;
- self.advance_if_idle();
- !self.state.as_ref()?.cluster().shared().may_be_outdated()
+                self.advance_if_idle();
+                !self.state.as_ref()?.cluster().shared().may_be_outdated()
             }
         };
         if !continues {

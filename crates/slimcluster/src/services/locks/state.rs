@@ -2,8 +2,8 @@
 //! after the replicated locks have changed.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use slimcluster_core::coordination::{Owner, Woken};
 use tokio::sync::watch;

@@ -9,11 +9,11 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use axum::{Json, Router};
 use axum::extract::Request;
 use axum::response::sse::Event;
 use axum::response::{Html, Response};
 use axum::routing::get;
+use axum::{Json, Router};
 use futures_util::stream;
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY};
 use serde_json::{Value, json};
@@ -66,7 +66,8 @@ pub(super) fn router(cluster: &Cluster) -> Router {
     let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
     let polled = Arc::clone(&dashboard);
     let update = get(async move |request: Request| {
-        let (viewer, sees_locks) = (Viewer::of(&polled.cluster, &request), Access::Clients.check(&polled.cluster, &request).is_ok());
+        let (viewer, sees_locks) =
+            (Viewer::of(&polled.cluster, &request), Access::Clients.check(&polled.cluster, &request).is_ok());
         let mut update = polled.update(sees_locks).await;
         update["viewer"] = json!(viewer);
         ([(CACHE_CONTROL, "no-store")], Json(update))
