@@ -94,8 +94,10 @@ impl ColumnType {
                 Err("it would lose digits, so use a text column")
             }
 
-            // Rust also parses `infinity`. Accept only `inf`, which the shell itself prints.
-            (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
+            // The shell prints `inf`, and PostgreSQL `Infinity`.
+            (_, Ok(number)) if number.is_finite() || is_among(digits, "inf infinity") => {
+                Ok(Cell::Real { real: text.to_owned() })
+            }
             // SQLite has no type for dates, and suggests `NUMERIC` for them.
             _ if self == ColumnType::Numeric && begins_with_date(text) => Ok(Cell::Text(text.to_owned())),
             _ if self == ColumnType::Boolean => Err("write true or false, or import into a new table"),

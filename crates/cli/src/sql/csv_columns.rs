@@ -100,6 +100,7 @@ fn own_definition(table: &str, items: &[Item]) -> Option<Vec<u8>> {
             {
                 return None;
             }
+            Item::Sql(sql) if begins_with(&sql.text, &["rollback"]) => return None,
             Item::Sql(sql) if begins_with(&sql.text, &["create alter drop"]) => {
                 let head: Vec<_> = words(&sql.text)
                     .filter(|word| !is_among(word, "if not exists temp temporary unique ;"))

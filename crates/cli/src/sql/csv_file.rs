@@ -11,8 +11,9 @@ use slimcluster_script::quoted;
 
 use super::csv_cells::{is_hex, is_unreadable_date, needs_quotes};
 use super::csv_columns::{Column, Role, by_name, by_position, columns_of_table, title_bytes, title_hint};
+use super::csv_dialect::{empty_lines, without_padding};
 use super::csv_numbers::Numbers;
-use super::csv_rows::{Dialect, Field, NULL_MARK, SEPARATORS, filled_length, rows_of, separator_of, without_padding};
+use super::csv_rows::{Dialect, Field, NULL_MARK, SEPARATORS, filled_length, rows_of, separator_of};
 use super::import::{Content, Source};
 use super::remote::{Cell, Remote, add_step};
 use super::request::Request;
@@ -36,16 +37,24 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     let Content::Csv { table, text } = &source.content else { return Ok(()) };
     // A table that does not exist yet has no columns. It is created below, with text columns.
     let table_columns = columns_of_table(remote, table, request, before)?;
+    let whole = text.as_str();
     let (title, text) = text.split_at(if source.is_by_position { 0 } else { title_bytes(text, &table_columns) });
     if let Some(first) = title.lines().find(|line| !line.trim().is_empty() && !line.starts_with("sep=")) {
         eprintln!("the lines above the header are left out, from \"{:.60}\" on", printable(first));
     }
     let is_tsv = source.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv"));
-    let separator = separator_of(text, is_tsv && !is_misnamed(text, &table_columns))?;
-    let text = &without_padding(text, separator);
+    let names_separator = title.trim_start().starts_with("sep=");
+    let separator =
+        separator_of(if names_separator { whole } else { text }, is_tsv && !is_misnamed(text, &table_columns))?;
+    // An export of such a table has spaces that are a part of its names and values.
+    let has_spaced_name = table_columns.iter().any(|column| column.name.starts_with(' '));
+    let text = &if has_spaced_name { text.into() } else { without_padding(text, separator) };
+    let dialect = Dialect::of(text, separator);
+    if let Some(note) = dialect.check_backslashes(text)? {
+        eprintln!("{note}");
+    }
     let title_lines = title.matches('\n').count() as u64;
-    let mut rows =
-        rows_of(text, Dialect::of(text, separator)).map(|row| row.map(|(line, fields)| (line + title_lines, fields)));
+    let mut rows = rows_of(text, dialect).map(|row| row.map(|(line, fields)| (line + title_lines, fields)));
     let (_, head) = rows.next().ok_or("it is empty: its first line must name the columns".to_owned())??;
     // Needless quotes in the header show that the file quotes every field. Quotes then do not mark a text.
     let quotes_all = head.iter().any(|name| name.is_quoted && !needs_quotes(&name.text));
@@ -95,7 +104,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             {
                 eprintln!(
                     "warning: line {line} has {:?} in the date column {name:?}. SQLite stores that, but does not \
-                     read it as this date: write dates like 2024-01-31",
+                     read it as this date: write dates like 2024-01-31, or 2024-01-31 10:00:00+01:00",
                     field.text
                 );
             }
@@ -105,6 +114,11 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     }
     if empty_rows > 0 {
         eprintln!("empty rows left out: {empty_rows}");
+    }
+    if columns.len() == 1
+        && let count @ 1.. = empty_lines(text)
+    {
+        eprintln!("empty lines left out: {count}. If they mean NULL, write {NULL_MARK} there");
     }
     if counter.is_some() {
         eprintln!("the first column only numbers the rows, and is left out");

@@ -1,6 +1,5 @@
 //! Detects the separator of a CSV file for `slimcluster sql --import`, and splits the file into rows and fields.
 
-use std::borrow::Cow;
 use std::io::Read as _;
 
 use slimcluster_script::quoted;
@@ -28,14 +27,6 @@ pub struct Dialect {
 impl Dialect {
     pub fn plain(separator: char) -> Self {
         Dialect { separator, has_escapes: false }
-    }
-
-    /// Only its `NULL`s tell the text format from the tabs of a spreadsheet.
-    pub fn of(text: &str, separator: char) -> Self {
-        let has_escapes = separator == '\t'
-            && text.contains(NULL_MARK)
-            && text.split(['\t', '\r', '\n']).any(|cell| cell == NULL_MARK);
-        Dialect { separator, has_escapes }
     }
 }
 
@@ -77,28 +68,6 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
     }
 }
 
-/// Removes the space after each separator, if every separator has one, as in a file that a person has typed.
-pub fn without_padding(text: &str, separator: char) -> Cow<'_, str> {
-    let padded = format!("{separator} ");
-    if !text.lines().find(|line| !line.is_empty()).is_some_and(|head| head.contains(&padded)) {
-        return text.into();
-    }
-    let mut plain = String::new();
-    // Every second piece between quotes is outside of them.
-    for (at, piece) in text.split('"').enumerate() {
-        if at > 0 {
-            plain.push('"');
-        }
-        let is_padded = |cell: &str| cell.starts_with([' ', '\r', '\n']);
-        match at % 2 {
-            0 if !piece.split(separator).skip(1).all(is_padded) => return text.into(),
-            0 => plain += &piece.replace(&padded, separator.encode_utf8(&mut [0; 4])),
-            _ => plain += piece,
-        }
-    }
-    plain.into()
-}
-
 /// The fields of each row, with its line.
 pub fn rows_of(
     text: &str,
@@ -133,7 +102,7 @@ pub fn rows_of(
     })
 }
 
-/// A field of the text format. It counts as quoted if it must not be taken for `NULL`.
+/// A field of the text format. It counts as quoted if it looks like `NULL`, but is a text.
 fn unescaped(raw: &str) -> Field {
     let (mut text, mut rest) = (String::with_capacity(raw.len()), raw.chars());
     while let Some(next) = rest.next() {

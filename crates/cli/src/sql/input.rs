@@ -71,19 +71,20 @@ pub struct Options {
     /// 3.50.
     ///
     /// A CSV file must begin with a header that contains the column names. A title above it is skipped if the table
-    /// exists. The import detects the separator from the header: comma, semicolon, tab or |. If a space follows every
-    /// separator, that space is left out. It skips empty rows and generated columns. It also skips the unnamed index
-    /// column that pandas writes, if its row numbers have no gaps. The following rules for values also apply to
-    /// --format csv.
+    /// exists. A new table gets only TEXT columns, so create it first if it has numbers. The import detects the
+    /// separator from the header: comma, semicolon, tab or |. If a space follows every separator, that space is left
+    /// out. It skips empty rows and generated columns. It also skips the unnamed index column that pandas writes, if
+    /// its row numbers have no gaps. The following rules for values also apply to --format csv.
     ///
     /// NULL is an empty cell, or \N without quotes. A row with only NULLs begins with \N, so that the import does not
     /// skip it as empty. In a NOT NULL text column, an empty cell is imported as an empty string. The word NULL without
     /// quotes is NULL in a column of numbers or dates, or if the header is quoted. In a text column that may be NULL,
-    /// it is otherwise refused as ambiguous. A tab-separated file with a \N has the backslash escapes of PostgreSQL.
+    /// it is otherwise refused as ambiguous. A tab-separated file with a \N has the backslash escapes of PostgreSQL,
+    /// unless it has other backslashes or the quotes of CSV.
     ///
-    /// Numbers look like -1234.5. A numeric column also takes 12,50 and 1,234.5 and 1.234,5 and (7.25), and takes NA,
-    /// N/A and NaN as NULL. It refuses a unit, and 1,234 as ambiguous. So it does 1.234, if the file has semicolons or
-    /// a decimal comma.
+    /// Numbers look like -1234.5. A numeric column also accepts other spellings, such as "12,50", "1,234.5" or
+    /// "(7.25)". NA, N/A and NaN are NULL there. A number with a unit is refused. "1,234" is refused as ambiguous, and
+    /// so is "1.234" in a file with semicolons or decimal commas.
     ///
     /// The booleans TRUE and FALSE are imported into a numeric column as 1 and 0. A BOOLEAN column also accepts t, f,
     /// yes and no.

@@ -2,10 +2,11 @@
 //!
 //! Reading order: `input` (options and the terminal), `text_file`, `shell`, `script` (from text to items),
 //! `transactions`, `request` (from items to a body), `remote`, `output`. Then `import`, `dump`, and for CSV `csv_rows`,
-//! `csv_cells`, `csv_columns`, `csv_file`.
+//! `csv_dialect`, `csv_numbers`, `csv_cells`, `csv_columns`, `csv_file`.
 
 mod csv_cells;
 mod csv_columns;
+mod csv_dialect;
 mod csv_file;
 mod csv_numbers;
 mod csv_rows;

@@ -125,8 +125,37 @@ async fn a_file_of_a_spreadsheet_or_a_person_gives_the_rows_of_a_clean_one() {
         assert_eq!(shell.items(), "id,name,price\n1,\"a, b\",1234.5\n2,c,-7.25\n3,d,\n", "{content}");
         shell.run("shop --write", "DELETE FROM items").unwrap();
     }
-    shell.import("items.csv", "price,name\n1, a\n").unwrap();
-    assert_eq!(shell.items(), "id,name,price\n1, a,1.0\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spaces_and_backslashes_stay_unless_the_whole_file_gives_them_a_meaning() {
+    let shell = Shell::start().await;
+    for (second, content, expected) in [
+        ("b", "a,b\n1, x\n", " x"),
+        (" b", "a, b\n1, x\n", " x"),
+        ("b", "a, b\n1, 5\"\n2, 3\n3, 4\"\n", " 5\"| 3| 4\""),
+        ("b", "a, b\n1, \"x\" y\n", " \"x\" y"),
+        ("b", "a\tb\n\\N\tC:\\temp\\data\n", "C:\\temp\\data"),
+        ("b", "a\tb\n\\N\t\"x \"\"y\"\"\"\n", "x \"y\""),
+        ("b", "a,b\n\\N,\n1,\"C:\\new,\\N,\"\n", "C:\\new,\\N,"),
+        ("b, c", "sep=;\na;b, c\n1;x, y\n", "x, y"),
+    ] {
+        shell
+            .run("shop --write", &format!("DROP TABLE IF EXISTS t; CREATE TABLE t (a TEXT, \"{second}\" TEXT)"))
+            .unwrap();
+        shell.import("t.csv", content).unwrap();
+        let rows = shell.run("shop --format=json", &format!("SELECT group_concat(\"{second}\", '|') AS b FROM t"));
+        assert_eq!(rows.unwrap().trim(), serde_json::json!([{ "b": expected }]).to_string(), "{content}");
+    }
+    for (content, note) in
+        [("a\n\"\"\n\n\"\n\n\"\n", "empty lines left out: 1."), ("a\tb\n1\tx\\ny\n", "stored as they are")]
+    {
+        shell.run("shop --write", "DROP TABLE t").unwrap();
+        shell.save("t.csv", content);
+        let output = shell.command("shop --write --import", "t.csv").output().unwrap();
+        assert!(output.status.success());
+        assert_says(String::from_utf8(output.stderr).unwrap(), note);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,6 +182,8 @@ async fn an_import_is_whole_or_changes_nothing() {
         ("items.csv", b"Prices\n\nname,price\na,x\n", "line 4 has \"x\" in the numeric column"),
         ("new.csv", b"name\nNULL\n", "line 2 has \"NULL\" in the column \"name\", which is ambiguous"),
         ("items.csv", b"name,price\n\\N,1\n", "line 2: NOT NULL constraint failed"),
+        ("items.csv", b"name,price\n\"C:\\\\new\",\\N\n", "may be escapes of MySQL"),
+        ("items.tsv", b"name\tprice\na\\\nb\t\\N\n", "may be escapes of MySQL"),
         ("new.csv", "c,".repeat(50_000).as_bytes(), "the header names 50000 columns"),
         ("a.sql", b"INSERT INTO items (name) VALUES ('a');\r-- hides\rnonsense", "CR alone"),
         ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a');", "has no COMMIT"),

@@ -27,6 +27,7 @@ async function answersOfTheClient(db) {
   const values = [null, 0n, -(2n ** 63n), 2n ** 63n - 1n, 0.1 + 0.2, 5e-324, 1.7976931348623157e308, 2.2250738585072014e-308, '', '\'"\\\n\u{1F600}', new Uint8Array([]), new Uint8Array([0, 255]), true, new Date(0)];
   for (const [place, v] of values.entries()) answers.push((await db.execute('INSERT INTO t (name, v) VALUES (:name, @v)', { name: `n${place}`, v })).lastInsertRowid);
   for (const statement of [
+    'SELECT floor(1.5) = 1 AS is_one, sqrt(2)', 'SELECT "missing" FROM t',
     'SELECT *, typeof(v) FROM t', 'SELECT 1 AS a, 2 AS a WHERE 0', 'SELECT 9e999, -9e999; -- beyond JSON', { sql: 'SELECT ?2, ?1', args: ['a', 'b'] },
     'UPDATE t SET v = 1 WHERE id < 4', 'DELETE FROM t WHERE id = 99', 'INSERT INTO t (name) VALUES (\'r\') RETURNING id, name',
     'INSERT INTO t (name) VALUES (\'r\')', 'INSERT INTO c VALUES (99)', 'INSERT INTO t (id) VALUES (\'x\')', 'SELEC 1', 'SELECT * FROM nothing', 'PRAGMA table_info(t)', 'COMMIT',

@@ -53,7 +53,7 @@ refusals! {
     NoLeaderKey       Unknown            "\"leader\" field must be provided"
 
     // etcd does not have the remaining errors.
-    AnswerTooLarge    ResourceExhausted  "the answer would exceed 2 GiB or the free memory: read in pages"
+    AnswerTooLarge    ResourceExhausted  "the answer exceeds 2 GiB or free memory: use pages. A write may apply"
     Malformed         InvalidArgument    "the request is malformed: use a client of the same release as the nodes"
     NotEmpty          FailedPrecondition "the cluster has keys already: import into a new one, or delete all keys"
     ImportEnded       Aborted            "another import has begun, or this one has paused for 10 minutes: run it again"

@@ -202,8 +202,8 @@ impl Encoding {
             // gRPC clients accept no larger message.
             bytes if bytes > i32::MAX as usize => Err(Refusal::AnswerTooLarge.into()),
             bytes => {
-                // JSON has base64, and is built in two steps.
-                let copies = if let Encoding::Json = self { 4 } else { 1 };
+                // JSON has base64, and the names of the fields.
+                let copies = if let Encoding::Json = self { 2 } else { 1 };
                 let memory = node.answer_memory.reserve(bytes as u64 * copies, AnswerMemory::limit(node.cluster()))?;
                 let encoded = tokio::task::spawn_blocking(move || memory.attach_to(write(&messages, bytes)));
                 // Apart from a panic, the task fails only if the runtime shuts down.

@@ -17,6 +17,9 @@ use crate::base::lock;
 const CACHED_MAX: usize = 64;
 const CACHED_SQL_BYTES_MAX: usize = 8 << 10;
 
+/// `SQLITE_DBCONFIG_DQS_DML` and `_DDL`, which the oldest bindings lack.
+const DOUBLE_QUOTED_STRINGS: [c_int; 2] = [1013, 1014];
+
 // SQLite has this since 3.18, but the oldest bindings lack it.
 unsafe extern "C" {
     fn sqlite3_set_last_insert_rowid(connection: *mut sqlite3, rowid: i64);
@@ -50,6 +53,10 @@ impl ClientConnection {
         let restricted = OperatorConnection::new(unsafe { &*Arc::as_ptr(&handle) }, value_bytes_max, None);
         restricted.callbacks.protects_own_tables.set(protects_own_tables);
         restricted.enforce_foreign_keys(true)?;
+        // Otherwise a missing column in quotes would read as its own name. SQLite has this switch since 3.29.
+        for setting in DOUBLE_QUOTED_STRINGS {
+            restricted.switch(setting, false)?;
+        }
         let interrupter = Interrupter(Arc::new(Mutex::new(Some(OpenConnection(handle.0)))));
         Ok(ClientConnection { cached: RefCell::default(), restricted, handle, interrupter })
     }

@@ -2,7 +2,7 @@
 //! unsafe code of the crate is in this folder.
 //!
 //! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others. Only the
-//! feature `libsql` needs 3.18.
+//! feature `libsql` needs 3.29.
 //!
 //! A *driver* is the program's SQLite library, such as sqlx. A *session* is the safe state behind the database file of
 //! one connection, and a *replica* is one database on this node. A *shared* database is a replicated one. A `Database`

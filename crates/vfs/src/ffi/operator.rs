@@ -109,9 +109,9 @@ impl<'a> OperatorConnection<'a> {
         self.switch(SQLITE_DBCONFIG_ENABLE_TRIGGER, is_on)
     }
 
-    fn switch(&self, setting: c_int, is_on: bool) -> Result<(), SqliteError> {
+    pub(super) fn switch(&self, setting: c_int, is_on: bool) -> Result<(), SqliteError> {
         let no_answer = ptr::null_mut::<c_int>();
-        // SAFETY: the connection is open, and the settings of both callers take these arguments.
+        // SAFETY: the connection is open, and the settings of all callers take these arguments.
         self.handle.check(unsafe { sqlite3_db_config(self.handle.0, setting, c_int::from(is_on), no_answer) })
     }
 

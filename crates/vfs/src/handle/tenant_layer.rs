@@ -109,19 +109,22 @@ where
             let is_forwarded = forwarding.is_some();
             db.replica.are_writes_forwarded.send_if_modified(|it| is_forwarded && !std::mem::replace(it, true));
             let handler = async {
-                match (tenants.prepare(&name, db.clone()).await, unhandled.take()) {
-                    (Ok(tenant), Some(mut request)) => {
-                        request.extensions_mut().insert(tenant);
-                        inner.call(request).await.map(IntoResponse::into_response)
-                    }
-                    (Err(error), _) => Ok(failure(&tenants, &error, purpose)),
-                    (Ok(_), None) => Ok(unknown_tenant()),
-                }
+                let tenant = match tenants.prepare(&name, db.clone()).await {
+                    Ok(tenant) => tenant,
+                    Err(error) => return Ok(failure(&tenants, &error, purpose)),
+                };
+                let Some(mut request) = unhandled.take() else { return Ok(unknown_tenant()) };
+                request.extensions_mut().insert(tenant);
+                inner.call(request).await.map(IntoResponse::into_response)
             };
             match db.per_request().confirm_layer().run(purpose, handler).await {
                 Ok(answer) => return answer,
                 // The round trip has brought the removal of this database. The name may have a later one.
                 Err(_) if unhandled.is_some() && db.replica.is_removed() => {}
+                // The outcome of a migration may be unknown, but this request has not run.
+                Err(failure) if unhandled.is_some() => {
+                    return Ok(refusal(&Failure::new(Cause::Unavailable, failure), purpose));
+                }
                 Err(failure) => return Ok(refusal(&failure, purpose)),
             }
         }

@@ -48,7 +48,7 @@ struct Connection {
     replica: Arc<Replica>,
     /// Whether it may write, and whether its token is limited to the database.
     rights: (bool, bool),
-    /// All memory that SQLite has taken for it.
+    /// All memory that SQLite has allocated for it.
     loan: Loan,
 }
 

@@ -55,7 +55,7 @@ impl DropGuard {
         match self.side_effects.first() {
             Some(DropSideEffect { child, parent }) if !may_wait => Ok(Some(format!(
                 "DROP TABLE {parent:?} would delete or change rows of {child:?}, by a foreign key. To keep them, \
-                     begin with `PRAGMA foreign_keys = OFF;`. Otherwise delete them first"
+                 run `PRAGMA foreign_keys = OFF;` before the transaction begins. Otherwise delete them first"
             ))),
             _ => Ok(None),
         }

@@ -289,6 +289,13 @@ async fn dropping_a_parent_table_does_not_empty_its_children() {
     assert_eq!(one::<i64>(&own, "SELECT count(*) FROM child"), 1);
 }
 
+#[tokio::test]
+async fn a_missing_column_in_quotes_is_no_text() {
+    let test = usual(1).await;
+    let statements = [r#"SELECT "email" FROM t"#, r#"CREATE INDEX i ON t ("email")"#, r#"DELETE FROM "t" WHERE "a""#];
+    assert_eq!(test[0].client("shop").await.run(&statements).await, ["SQLITE_ERROR", "SQLITE_ERROR", "ok"]);
+}
+
 /// It has each kind of request, condition and value.
 fn rich_pipeline() -> Value {
     let step = |condition: Value, number: i64| {

@@ -32,7 +32,8 @@ async function loadJobs(wanted, counts) {
 }
 
 function showJobs(wanted, { jobs, next }, problem) {
-  const nothing = next ? 'No such job is on this page.' : `There is no such job.${/^\d+$/.test(wanted.key) ? ` For an id, give #${wanted.key}.` : ''}`;
+  const none = wanted.key ? `No ${wanted.state} job has this key.` : 'There is no such job.';
+  const nothing = next ? 'No such job is on this page.' : `${none}${/^\d+$/.test(wanted.key) ? ` For an id, give #${wanted.key}.` : ''}`;
   show($('jobs-note'), problem ?? (jobs.length ? '' : nothing), problem ? 'warn' : 'none');
   $('jobs').hidden = !jobs.length;
   wanted.found = problem || next || wanted.pages.length ? undefined : jobs.length;
