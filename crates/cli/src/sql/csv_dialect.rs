@@ -63,7 +63,8 @@ fn escapes(mut text: &str) -> Option<usize> {
 /// Removes the space after each separator, if every separator has one, as in a file that a person has typed.
 pub fn without_padding(text: &str, separator: char) -> Cow<'_, str> {
     let padded = format!("{separator} ");
-    if !text.lines().find(|line| !line.is_empty()).is_some_and(|head| head.contains(&padded)) {
+    let head = text.lines().find(|line| !line.is_empty()).unwrap_or_default();
+    if !head.split('"').step_by(2).any(|piece| piece.contains(&padded)) {
         return text.into();
     }
     let is_padded = |cell: &str| cell.starts_with([' ', '\r', '\n']);
@@ -76,8 +77,10 @@ pub fn without_padding(text: &str, separator: char) -> Cow<'_, str> {
             continue;
         }
         let ends_cell = at == 0 || piece.starts_with([separator, '\r', '\n']);
-        let begins_cell = at == last || piece.ends_with(&padded) || piece.ends_with(['\r', '\n']);
-        if !(piece.is_empty() || ends_cell && begins_cell && piece.split(separator).skip(1).all(is_padded)) {
+        let begins_cell = at == last || piece.ends_with(&padded) || piece.ends_with([separator, '\r', '\n']);
+        // A quote may follow its separator directly.
+        let cells = piece.strip_suffix(separator).unwrap_or(piece).split(separator);
+        if !(piece.is_empty() || ends_cell && begins_cell && cells.skip(1).all(is_padded)) {
             return text.into();
         }
         plain += &piece.replace(&padded, separator.encode_utf8(&mut [0; 4]));

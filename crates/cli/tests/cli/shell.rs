@@ -119,7 +119,7 @@ async fn a_file_of_a_spreadsheet_or_a_person_gives_the_rows_of_a_clean_one() {
     for content in [
         "name;price\na, b;1.234,5\nc;(7,25)\nd;#N/A\n",
         "name, price\n\"a, b\", \"1,234.5\"\nc, −7.25\nd,\n",
-        "price, name\n1234.5, \"a, b\"\n-7.25, c\nNA, d\n",
+        "price, name\n1234.5,\"a, b\"\n-7.25, c\nNA, d\n",
     ] {
         shell.import("items.csv", content).unwrap();
         assert_eq!(shell.items(), "id,name,price\n1,\"a, b\",1234.5\n2,c,-7.25\n3,d,\n", "{content}");

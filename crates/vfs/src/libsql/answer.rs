@@ -126,10 +126,6 @@ impl Answer {
         if !self.loan.grow((room - self.room) as u64) {
             return Err(SqlError::out_of_memory());
         }
-        // Doubling would copy a large answer many times. Memory that is never written costs nothing.
-        if wanted > LOAN_STEP_BYTES && room > self.bytes.capacity() {
-            self.bytes.reserve_exact((32 * room).min(ANSWER_BYTES_MAX) - self.bytes.len());
-        }
         self.room = room;
         Ok(())
     }
