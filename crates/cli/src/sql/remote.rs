@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use ureq::AsSendBody;
 
 use super::request::Request;
@@ -49,7 +49,7 @@ pub struct Remote {
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(untagged)]
+#[serde(untagged, try_from = "Value")]
 pub enum Cell {
     Null,
     Integer(i64),
@@ -104,6 +104,27 @@ pub fn add_step(body: &mut Vec<u8>, step: &impl Serialize) {
     // A vector takes all bytes, and a step has only texts as keys.
     let _ = serde_json::to_writer(&mut *body, step);
     body.push(b'\n');
+}
+
+/// The derived code for an untagged enum would try each variant in turn, and format an error for each wrong one.
+impl TryFrom<Value> for Cell {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Cell, Self::Error> {
+        let cell = match value {
+            Value::Null => Some(Cell::Null),
+            Value::Number(number) => number.as_i64().map(Cell::Integer),
+            Value::String(text) => Some(Cell::Text(text)),
+            Value::Object(fields) => fields.into_iter().find_map(|(name, value)| match (name.as_str(), value) {
+                ("real", Value::String(real)) => Some(Cell::Real { real }),
+                ("hex", Value::String(hex)) => Some(Cell::Blob { hex }),
+                ("text", Value::String(text)) => Some(Cell::Bytes { text }),
+                _ => None,
+            }),
+            _ => None,
+        };
+        cell.ok_or("this is no value of SQL")
+    }
 }
 
 impl Outcome {
@@ -243,7 +264,9 @@ impl Remote {
         };
         let answer = self.node.upload(&databases::path(action, &self.database), body, writes)?;
         for line in BufReader::new(answer.into_reader()).lines().map_while(Result::ok) {
-            match serde_json::from_str(&line) {
+            // The untagged enum would first copy each row.
+            let is_row = line.starts_with('[');
+            match if is_row { serde_json::from_str(&line).map(Part::Row) } else { serde_json::from_str(&line) } {
                 // A line that is not a part of the results must be the outcome.
                 Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(&line) {
                     Ok(outcome) if outcome.version > 0 => return Ok(outcome),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::base::excerpt::Excerpt;
@@ -27,6 +27,15 @@ const FAILED: HeaderName = HeaderName::from_static("x-failed");
 /// Whether more keys follow after this page of a list.
 const MORE: HeaderName = HeaderName::from_static("x-more");
 const LISTED_MAX: usize = 1_000;
+/// A list is encoded in pieces of about this size, because a page may take 256 MiB.
+const PIECE_BYTES: usize = 64 << 10;
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    key: &'a str,
+    revision: u64,
+    value: Value,
+}
 
 /// The query of a write. With `lock` and `token`, it applies only while that lock is held with that fencing token.
 #[derive(Deserialize)]
@@ -128,13 +137,28 @@ pub(super) async fn list(
     let Page { entries, revision, has_more } = cluster.kv().page(&prefix, &after, limit).await?;
     let headers =
         [(REVISION, revision.to_string()), (MORE, has_more.to_string()), (CONTENT_TYPE, "application/json".to_owned())];
-    // The keys are written one by one, because a page may take 256 MiB.
-    let entries = entries.into_iter().enumerate().map(|(number, entry)| {
-        let entry = json!({ "key": &*entry.key, "value": json_of(&entry.value), "revision": entry.revision });
-        format!("{}{entry}", if number == 0 { "" } else { "," })
-    });
-    let pieces = std::iter::once("[".to_owned()).chain(entries).chain(["]".to_owned()]);
-    Ok((headers, Body::from_stream(stream::iter(pieces.map(Ok::<_, Infallible>)))).into_response())
+    Ok((headers, Body::from_stream(stream::iter(pieces_of(entries).map(Ok::<_, Infallible>)))).into_response())
+}
+
+/// The JSON array of the entries. A short one is a single piece.
+fn pieces_of(entries: Vec<Entry>) -> impl Iterator<Item = Vec<u8>> {
+    let (mut entries, mut next_piece) = (entries.into_iter(), Some(b"[".to_vec()));
+    std::iter::from_fn(move || {
+        let mut piece = next_piece.take()?;
+        while let Some(Entry { key, value, revision, .. }) = entries.next() {
+            // A vector takes all bytes, and the value has only texts as keys.
+            let _ = serde_json::to_writer(&mut piece, &Listed { key: &key, revision, value: json_of(&value) });
+            if entries.len() > 0 {
+                piece.push(b',');
+                if piece.len() >= PIECE_BYTES {
+                    next_piece = Some(Vec::new());
+                    return Some(piece);
+                }
+            }
+        }
+        piece.push(b']');
+        Some(piece)
+    })
 }
 
 /// The value as text, or as base64 if it is not UTF-8.
@@ -142,5 +166,26 @@ pub(super) fn json_of(value: &Bytes) -> Value {
     match std::str::from_utf8(value) {
         Ok(text) => text.into(),
         Err(_) => json!({ "base64": STANDARD.encode(value) }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_one_array_in_few_pieces() {
+        for (keys, value_bytes, expected_pieces) in
+            [(0, 0, 1), (100, 10, 1), (1, PIECE_BYTES, 1), (5, PIECE_BYTES / 2, 3)]
+        {
+            let value = "v".repeat(value_bytes);
+            let entry = |revision| Entry { key: "k\"".into(), value: value.clone().into(), revision };
+            let pieces: Vec<_> = pieces_of((0..keys).map(entry).collect()).collect();
+            let expected: Value = (0..keys).map(|it| json!({ "key": "k\"", "value": value, "revision": it })).collect();
+            assert_eq!(
+                (serde_json::from_slice::<Value>(&pieces.concat()).unwrap(), pieces.len()),
+                (expected, expected_pieces)
+            );
+        }
     }
 }
