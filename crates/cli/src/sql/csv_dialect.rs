@@ -1,4 +1,4 @@
-//! Tells what the backslashes and the spaces of a CSV file mean. In doubt, they are a part of the values.
+//! Detects backslash escapes and padding in a CSV file. In doubt, backslashes and spaces are a part of the values.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,8 @@ use super::csv_rows::{Dialect, Field, NULL_MARK, rows_of};
 const ESCAPED: &str = "\\0bfnrtvN\",;\t\r\n";
 
 impl Dialect {
-    /// The text format has tabs, a `\N`, no backslash that is not an escape, and no cell that needed its quotes.
+    /// A file counts as PostgreSQL's text format if it has tabs and a `\N`, each backslash begins an escape, and no
+    /// cell is quoted as in CSV.
     pub fn of(text: &str, separator: char) -> Self {
         let needs_quotes = |it: &Field| it.is_quoted && (it.text.is_empty() || it.text.contains(['"', '\t', '\n']));
         let has_csv_quotes = || {

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 /// They may stand between the thousands, and are never a decimal mark.
 const GAPS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
-/// What one file has shown about its decimal mark.
+/// The number parser of one file. It remembers earlier cells, because they decide whether `1.234` is ambiguous.
 #[derive(Default)]
 pub struct Numbers {
     /// `1.234` may mean 1234.
