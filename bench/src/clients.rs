@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use http::Method;
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -31,6 +32,13 @@ impl Http {
 
     pub async fn post_json(&mut self, path: &str, body: Bytes) -> Result<Bytes, Error> {
         self.send(http::Request::post(path).header("content-type", "application/json"), body).await
+    }
+
+    /// Returns the body of a response that does not end.
+    pub async fn stream(&mut self, path: &str) -> Result<Incoming, Error> {
+        self.0.ready().await?;
+        let request = http::Request::get(path).header("host", "localhost").body(Full::default())?;
+        Ok(self.0.send_request(request).await?.into_body())
     }
 
     async fn send(&mut self, request: http::request::Builder, body: Bytes) -> Result<Bytes, Error> {

@@ -55,6 +55,8 @@ enum Args {
     Queue(queue::Plan),
     /// Puts of `slimcluster agent --etcd` beside etcd, with the same gRPC client.
     Etcd(etcd::Plan),
+    /// Keys, watches and locks of `slimcluster agent`, over HTTP and gRPC, beside etcd.
+    Keys(etcd::keys::Plan),
     /// One process of a cluster. The benchmark starts it.
     #[command(hide = true)]
     Node { system: System, layout: Layout, number: u16, folder: PathBuf },
@@ -104,6 +106,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Handover { runs } => handover::run(runs.into()).await,
         Args::Queue(plan) => queue::run(&plan).await,
         Args::Etcd(plan) => etcd::run(&plan),
+        Args::Keys(plan) => etcd::keys::run(&plan),
         Args::Node { system, layout, number, folder } => run_node(system, layout, number, &folder).await,
     }
 }

@@ -21,8 +21,10 @@ const WINDOW_BYTES: u32 = 16 << 20;
 #[derive(Clone)]
 pub struct Etcd(SendRequest<Bytes>);
 
-struct Answers {
+pub struct Answers {
     body: RecvStream,
+    /// A stream of requests is cancelled when this is dropped.
+    _requests: SendStream<Bytes>,
     buffer: BytesMut,
 }
 
@@ -42,14 +44,21 @@ impl Etcd {
         Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
     }
 
-    async fn call<A: Message + Default>(&mut self, uri: &'static str, request: impl Message) -> Result<A, String> {
+    pub async fn call<A: Message + Default>(&mut self, uri: &'static str, request: impl Message) -> Result<A, String> {
         let (response, mut requests) = self.open(uri).await?;
         requests.send_data(frame(request), true).map_err(text)?;
-        let mut answers = Answers::of(response).await?;
+        let mut answers = Answers::of(response, requests).await?;
         match (answers.next().await?, answers.next::<()>().await?) {
             (Some(answer), None) => Ok(answer),
             _ => Err(format!("{uri} did not send exactly one answer")),
         }
+    }
+
+    /// Sends the first request of a stream.
+    pub async fn stream(&mut self, uri: &'static str, request: impl Message) -> Result<Answers, String> {
+        let (response, mut requests) = self.open(uri).await?;
+        requests.send_data(frame(request), false).map_err(text)?;
+        Answers::of(response, requests).await
     }
 
     async fn open(&mut self, uri: &'static str) -> Result<(ResponseFuture, SendStream<Bytes>), String> {
@@ -69,21 +78,19 @@ impl Client for Etcd {
 }
 
 impl Answers {
-    async fn of(response: ResponseFuture) -> Result<Answers, String> {
+    async fn of(response: ResponseFuture, _requests: SendStream<Bytes>) -> Result<Answers, String> {
         let (head, body) = response.await.map_err(text)?.into_parts();
         // A call that fails at once has its status in the headers.
         check_status(&head.headers)?;
-        Ok(Answers { body, buffer: BytesMut::new() })
+        Ok(Answers { body, _requests, buffer: BytesMut::new() })
     }
 
     /// Returns `None` at the end of a successful call.
-    async fn next<A: Message + Default>(&mut self) -> Result<Option<A>, String> {
+    pub async fn next<A: Message + Default>(&mut self) -> Result<Option<A>, String> {
         loop {
             let end = self.buffer.get(1..PREFIX_BYTES).map(|mut length| PREFIX_BYTES + length.get_u32() as usize);
             if let Some(end) = end.filter(|end| *end <= self.buffer.len()) {
-                let answer = A::decode(&self.buffer[PREFIX_BYTES..end]).map_err(text)?;
-                self.buffer.advance(end);
-                return Ok(Some(answer));
+                return A::decode(self.buffer.split_to(end).freeze().slice(PREFIX_BYTES..)).map(Some).map_err(text);
             }
             let Some(data) = self.body.data().await.transpose().map_err(text)? else {
                 let trailers = self.body.trailers().await.map_err(text)?.ok_or("a call has ended without a status")?;

@@ -4,8 +4,10 @@
 //! gRPC client sends all requests to the leader.
 
 pub mod client;
+pub mod keys;
 mod messages;
 
+use std::net::SocketAddr;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::Command;
@@ -101,12 +103,16 @@ async fn put(clients: Vec<Etcd>, time: Duration) -> Result<Figures> {
     Ok(figures)
 }
 
+fn http_address(cluster: &Cluster, number: u16) -> SocketAddr {
+    cluster.client_address(number + 3)
+}
+
 pub fn add_agent_arguments(command: &mut Command, cluster: &Cluster, number: u16) {
     let seeds = [1, 2, 3].map(|number| cluster.peer_address(number).to_string()).join(",");
     command.args(["agent", "--cluster", "bench", "--nodes", "3", "--name", &format!("n{number}")]);
     command.args(["--port", &cluster.peer_address(number).port().to_string(), "--seeds", &seeds]);
     command.args(["--etcd", &cluster.client_address(number).to_string()]);
-    command.args(["--http", &cluster.client_address(number + 3).to_string()]);
+    command.args(["--http", &http_address(cluster, number).to_string()]);
     command.arg("--data").arg(cluster.data(number)).env("RUST_LOG", "error");
 }
 

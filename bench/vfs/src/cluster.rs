@@ -47,6 +47,8 @@ pub enum System {
     Hiqlite,
     /// PostgreSQL with two standbys, over TCP.
     Postgresql,
+    /// The same with its default of 128 MB of shared buffers, in the row `mixed`.
+    DefaultPostgresql,
     /// A plain SQLite file in WAL mode, with synchronous=FULL.
     File,
     /// Like `leader`, with a database for each tenant and 1,024 descriptors.
@@ -69,6 +71,7 @@ impl System {
             System::Earlier => "earlier release",
             System::Hiqlite => "hiqlite",
             System::Postgresql => "postgresql",
+            System::DefaultPostgresql => "default postgresql",
             System::File => "file",
             System::Tenants => "tenants",
             System::Single => "one database",
@@ -92,14 +95,14 @@ impl Cluster {
         let mut cluster = Cluster { copies: Vec::new(), term: None, folder: empty_folder()?, postgresql: None };
         let url = match system {
             System::File => Some(format!("sqlite:{}", cluster.folder.join("plain.db").display())),
-            System::Postgresql => {
-                let servers = cluster.postgresql.insert(standby::start(POSTGRESQL_PORTS, POSTGRESQL_SETTINGS).await?);
-                Some(format!(
-                    "postgres://bench:{}@{}:{}/postgres",
-                    servers.secret,
-                    hosts::address(0),
-                    POSTGRESQL_PORTS[0]
-                ))
+            System::Postgresql | System::DefaultPostgresql => {
+                let (ports, buffers) = match system {
+                    System::Postgresql => (POSTGRESQL_PORTS, ""),
+                    _ => (POSTGRESQL_PORTS.map(|port| port + 3), "shared_buffers = 128MB"),
+                };
+                let servers =
+                    cluster.postgresql.insert(standby::start(ports, &[POSTGRESQL_SETTINGS, buffers].concat()).await?);
+                Some(format!("postgres://bench:{}@{}:{}/postgres", servers.secret, hosts::address(0), ports[0]))
             }
             _ => None,
         };

@@ -64,6 +64,8 @@ pub enum Workload {
     Immediate,
     /// A plain `BEGIN` that reads one of this many counters, and writes it back plus one.
     Increment(i32),
+    /// A plain `BEGIN`, an insert, a job and `COMMIT`.
+    WithJob,
     /// A query that looks at 5,000 rows.
     Scan,
     Query,
@@ -166,6 +168,17 @@ impl Client {
         self.end(worked).await
     }
 
+    async fn insert_with_job(&mut self) -> sqlx::Result<()> {
+        let (push, job) = crate::outbox::push()?;
+        self.execute("BEGIN".to_owned()).await?;
+        let worked = async {
+            self.insert(INSERT).await?;
+            on_either!(&mut *self, connection => sqlx::query(push).bind(job).execute(connection).await.map(drop))
+        };
+        let worked = worked.await;
+        self.end(worked).await
+    }
+
     async fn increment(&mut self, counters: i32) -> sqlx::Result<()> {
         // Without its row lock, PostgreSQL would lose updates.
         let read = match self {
@@ -206,6 +219,7 @@ impl Client {
             Workload::Plain => self.transact("BEGIN").await,
             Workload::Immediate => self.transact("BEGIN IMMEDIATE").await,
             Workload::Increment(counters) => self.increment(counters).await,
+            Workload::WithJob => self.insert_with_job().await,
             Workload::Scan => self.scan().await,
             Workload::Query | Workload::LocalQuery => self.query().await.map(drop),
         }

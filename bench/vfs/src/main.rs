@@ -18,11 +18,14 @@ mod http;
 mod load;
 mod mixed;
 mod node;
+mod outbox;
+mod rates;
 mod requests;
 mod rows;
 #[path = "../../src/servers.rs"]
 mod servers;
 mod service;
+mod shell;
 mod shop;
 #[path = "../../src/slices.rs"]
 mod slices;
@@ -51,7 +54,7 @@ struct Plan {
     /// Leaves out all other systems.
     #[arg(long, value_delimiter = ',')]
     only: Vec<System>,
-    /// The connections of the rows `commits`, `transactions`, `queries`, `http` and `tenants`.
+    /// The connections of the rows `commits`, `transactions`, `queries`, `http`, `outbox`, `rates` and `tenants`.
     #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     connections: Vec<usize>,
@@ -67,6 +70,15 @@ struct Plan {
     /// This benchmark, built in a tree with an earlier release. It adds that release to most rows.
     #[arg(long)]
     earlier: Option<PathBuf>,
+    /// The program `slimcluster` from a release build, for the row `shell`.
+    #[arg(long)]
+    cli: Option<PathBuf>,
+    /// The same from the release of `--earlier`.
+    #[arg(long)]
+    earlier_cli: Option<PathBuf>,
+    /// The sizes of the table in the row `shell`.
+    #[arg(long, value_delimiter = ',', default_value = "1000,1000000", value_parser = value_parser!(u32).range(1..))]
+    shell_rows: Vec<u32>,
     /// Also counts system calls, sleeps and syncs, which lowers the throughput. This needs root and `perf`.
     #[arg(long)]
     counts: bool,
@@ -110,6 +122,12 @@ enum Case {
     Failover,
     /// SQL over HTTP as libSQL's clients send it, beside PostgreSQL behind a minimal service.
     Http,
+    /// Transactions that add a row and a job, beside a job table in PostgreSQL.
+    Outbox,
+    /// Rate limits for 10,000 customers, beside Redis.
+    Rates,
+    /// Imports and exports of `slimcluster sql`, beside `sqlite3`. It needs `--cli`.
+    Shell,
     /// The costs of many databases: their creation, an idle node, commits beside them, a restart and backups.
     Tenants,
 }
@@ -156,6 +174,10 @@ async fn run(plan: &Plan) -> Result<()> {
             Case::Queries => rows::queries(plan, &mut goals).await?,
             Case::Failover => failover::run(plan, &mut goals).await?,
             Case::Http => http::run(plan, &mut goals).await?,
+            Case::Outbox => outbox::run(plan, &mut goals).await?,
+            Case::Rates => rates::run(plan, &mut goals).await?,
+            Case::Shell if plan.rows.is_empty() && plan.cli.is_none() => println!("This row needs --cli."),
+            Case::Shell => shell::run(plan, &mut goals).await?,
             Case::Tenants => tenants::run(plan, &mut goals).await?,
         }
     }

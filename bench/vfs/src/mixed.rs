@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::cluster::System::{self, Cache, Earlier, File, Hiqlite, Layer, Limited, Plans, Postgresql, Tuned};
+use crate::cluster::System::{
+    self, Cache, DefaultPostgresql, Earlier, File, Hiqlite, Layer, Limited, Plans, Postgresql, Tuned,
+};
 use crate::cluster::{Cluster, Result};
 use crate::drivers::FileCache;
 use crate::goals::Goals;
@@ -21,9 +23,9 @@ const LONG_RUN: Duration = Duration::from_secs(60);
 const SETTLE_POSTGRESQL: [&str; 3] =
     ["VACUUM", "CHECKPOINT", "SET synchronous_commit = remote_apply; CREATE TABLE settled ()"];
 
-/// For each of the three copies. A small pool spares two cores many changes of process. Across zones, only the largest
-/// one lets no client wait for a connection.
-const POSTGRESQL_POOLS: [u32; 4] = [2, 4, 10, requests::CLIENTS as u32];
+/// The sizes that PostgreSQL and the plain file try, for each of the three copies. A small pool spares two cores many
+/// changes of process. Across zones, only the largest one lets no client wait for a connection.
+const POOLS: [u32; 4] = [2, 4, 10, requests::CLIENTS as u32];
 /// A system reads all its data again after this time. Some virtual machines evict a file that is unused for a minute.
 const WARM_FOR: Duration = Duration::from_secs(40);
 
@@ -32,8 +34,18 @@ const LIMITED: &str = "limit of 8 GiB, sqlx";
 const OURS: &str = "tuned, sqlx";
 const OURS_NATIVE: &str = "tuned, rusqlite";
 const POSTGRESQL_SQLX: &str = "postgresql, sqlx";
+const FILE_SQLX: &str = "file, sqlx";
 /// The fastest contestant of each of these names also runs for long, and with cold files.
-const FINALISTS: [&str; 6] = [DEFAULTS, LIMITED, OURS, "earlier release, sqlx", "file, sqlx", POSTGRESQL_SQLX];
+const FINALISTS: [&str; 8] = [
+    DEFAULTS,
+    LIMITED,
+    OURS,
+    "earlier release, sqlx",
+    FILE_SQLX,
+    "default file",
+    POSTGRESQL_SQLX,
+    "default postgresql",
+];
 
 /// One way to run the service. Several contestants share the cluster of their system.
 struct Contestant {
@@ -76,7 +88,7 @@ impl Field {
     async fn start(plan: &Plan, mib: u16) -> Result<Field> {
         let orders = i64::from(mib) * shop::ORDERS_PER_MIB;
         let (mut clusters, mut contestants) = (Vec::new(), Vec::new());
-        for system in [Tuned, Layer, Limited, Cache, Plans, Earlier, File, Postgresql, Hiqlite] {
+        for system in [Tuned, Layer, Limited, Cache, Plans, Earlier, File, Postgresql, DefaultPostgresql, Hiqlite] {
             if plan.wants(system) {
                 let mut cluster = start_filled(plan, system, orders).await?;
                 contestants.extend(serve(system, &mut cluster, clusters.len())?);
@@ -154,7 +166,9 @@ pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
 async fn start_filled(plan: &Plan, system: System, orders: i64) -> Result<Cluster> {
     let mut cluster = Cluster::start(plan, system).await?;
     let statements = match system {
-        Postgresql => [shop::fill(orders, "BIGINT"), SETTLE_POSTGRESQL.map(str::to_owned).into()].concat(),
+        Postgresql | DefaultPostgresql => {
+            [shop::fill(orders, "BIGINT"), SETTLE_POSTGRESQL.map(str::to_owned).into()].concat()
+        }
         _ => shop::fill(orders, "INTEGER"),
     };
     for sql in statements {
@@ -168,6 +182,9 @@ async fn start_filled(plan: &Plan, system: System, orders: i64) -> Result<Cluste
 fn serve(system: System, cluster: &mut Cluster, place: usize) -> Result<Vec<Contestant>> {
     let [readme, sqlx, native] = [Driver::Readme, Driver::Sqlx, Driver::Native].map(Pool::for_all_clients);
     let named = |(driver, pool): (&str, Pool)| (format!("{}, {driver}", system.name()), pool);
+    let sizes = |(name, pool): (String, Pool)| {
+        POOLS.map(|connections| (format!("{name}, pool of {connections}"), Pool { connections, ..pool }))
+    };
     let pools: Vec<(String, Pool)> = match system {
         Tuned => [("sqlx", readme), ("bare pool", sqlx), ("rusqlite", native)].map(named).into(),
         File => {
@@ -177,17 +194,11 @@ fn serve(system: System, cluster: &mut Cluster, place: usize) -> Result<Vec<Cont
                 };
                 [FileCache::Private, FileCache::Mapped].map(with)
             };
-            [("sqlx", sqlx), ("rusqlite", native)].map(caches).concat()
+            let tuned = [("sqlx", sqlx), ("rusqlite", native)].map(caches).concat();
+            tuned.into_iter().chain([("default file, sqlx".to_owned(), sqlx)]).flat_map(sizes).collect()
         }
-        Postgresql => {
-            let sizes = |(name, driver)| {
-                let of_size = |connections| {
-                    named((&format!("{name}, pool of {connections}"), Pool { driver, connections, ..sqlx }))
-                };
-                POSTGRESQL_POOLS.map(of_size)
-            };
-            [("sqlx", Driver::Sqlx), ("tokio-postgres", Driver::Native)].map(sizes).concat()
-        }
+        Postgresql => [("sqlx", sqlx), ("tokio-postgres", native)].map(named).map(sizes).concat(),
+        DefaultPostgresql => sizes(named(("sqlx", sqlx))).into(),
         Hiqlite => vec![named(("linearizable", native))],
         _ => vec![named(("sqlx", readme))],
     };
@@ -206,10 +217,12 @@ fn serve(system: System, cluster: &mut Cluster, place: usize) -> Result<Vec<Cont
 
 fn judge(mixed: &Slices, mib: u16, goals: &mut Goals) {
     let name = |figure: &str| format!("{mib} MiB: {figure}");
-    let against_file = mixed.best("file, sqlx").and_then(|best| mixed.ratio(CPU_TIME, OURS, best));
+    let against_file = mixed.best(FILE_SQLX).and_then(|best| mixed.ratio(CPU_TIME, OURS, best));
     goals.at_most(1.1, &name("CPU time / plain file"), against_file);
+    let against_file = mixed.best(FILE_SQLX).and_then(|best| mixed.ratio(THROUGHPUT, DEFAULTS, best));
+    goals.at_least(0.75, &name(&format!("throughput of {DEFAULTS} / plain file")), against_file);
     goals.at_most(1.03, &name("CPU time of the README's pool / bare"), mixed.ratio(CPU_TIME, OURS, "tuned, bare pool"));
-    for (own, goal) in [(DEFAULTS, 1.0), (LIMITED, 1.15), (OURS, 1.4), (OURS_NATIVE, 2.3)] {
+    for (own, goal) in [(DEFAULTS, 1.25), (LIMITED, 1.15), (OURS, 1.4), (OURS_NATIVE, 2.3)] {
         let ratio = mixed.best(POSTGRESQL_SQLX).and_then(|best| mixed.ratio(THROUGHPUT, own, best));
         goals.at_least(goal, &name(&format!("throughput of {own} / PostgreSQL with sqlx")), ratio);
     }

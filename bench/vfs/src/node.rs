@@ -10,7 +10,7 @@ use slimcluster_vfs::DatabaseFile;
 
 use crate::cluster::Result;
 use crate::load::{self, Client, Workload};
-use crate::{hosts, service, tenant_copy};
+use crate::{hosts, outbox, rates, service, tenant_copy};
 
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
@@ -56,6 +56,13 @@ pub enum Order {
     },
     /// Starts the server of the row `http`. The answer is the API token.
     ServeSql(PathBuf),
+    /// Serves the routes for the CLI. The answer is their address.
+    ServeAdmin,
+    StartJobs {
+        has_worker: bool,
+    },
+    /// One slice of the row `rates`, with this many clients. The answer is the [`load::Samples`].
+    Rates(usize),
     Tenants(tenant_copy::Order),
     /// The answer is the [`State`].
     Describe,
@@ -97,7 +104,13 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 }
                 json!(())
             }
-            Order::Run { work, time } => json!(load::run(&mut clients, confirmed.as_ref(), work, time).await),
+            Order::Run { work, time } => {
+                let mut samples = load::run(&mut clients, confirmed.as_ref(), work, time).await;
+                if work == Workload::WithJob {
+                    samples.time += outbox::drain(samples.nanos.len() as u64).await?;
+                }
+                json!(samples)
+            }
             Order::Confirm => {
                 confirmed = node.as_ref().map(|(_, db)| load::Confirmed::new(db)).transpose()?;
                 json!(())
@@ -108,6 +121,9 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 json!(services.start(number, &socket, &url, layer, pool).await?)
             }
             Order::ServeSql(socket) => json!(crate::http::serve(cluster.ok(), &url, &socket).await?),
+            Order::ServeAdmin => json!(cluster?.serve_ops("127.0.0.1:0", cluster?.admin_router()).await?),
+            Order::StartJobs { has_worker } => json!(outbox::start(node.as_ref(), &url, has_worker).await?),
+            Order::Rates(clients) => json!(rates::check(cluster?, clients).await?),
             Order::Tenants(order) => tenants.as_mut().ok_or("this copy has no tenants")?.obey(order).await?,
             Order::Describe => {
                 let status = cluster?.status();

@@ -65,6 +65,13 @@ async fn commits_in_slices(plan: &Plan, goals: &mut Goals) -> Result<()> {
         slices.print(&format!("{count} connections"), Leader.name());
         let name = format!("commits, {count} on the leader / earlier release");
         goals.at_least(1.0, &name, slices.ratio(THROUGHPUT, Leader.name(), Earlier.name()));
+        if count == 1 {
+            goals.at_least(
+                1.25,
+                "a lone insert / PostgreSQL",
+                slices.ratio(THROUGHPUT, Leader.name(), Postgresql.name()),
+            );
+        }
     }
     Ok(())
 }
@@ -89,6 +96,13 @@ pub async fn transactions(plan: &Plan, goals: &mut Goals) -> Result<()> {
             slices.print(&load, Leader.name());
             if plan.wants(System::Confirmed) {
                 slices.print(&load, System::Confirmed.name());
+            }
+            if count == 1 && work == Workload::Returning {
+                goals.at_least(
+                    1.1,
+                    &format!("{load} / PostgreSQL"),
+                    slices.ratio(THROUGHPUT, Leader.name(), Postgresql.name()),
+                );
             }
             if count >= 64 && matches!(work, Workload::Plain | Workload::Increment(load::ITEMS)) {
                 let figure = slices.ratio(THROUGHPUT, System::Confirmed.name(), Postgresql.name());
@@ -193,8 +207,12 @@ fn under_load(plan: &Plan, cluster: &mut Cluster, copies: usize, count: usize, w
 }
 
 pub fn slice(cluster: &mut Cluster, run: impl FnOnce(&mut Cluster) -> Result<Samples>) -> Result<Slice> {
-    let stopwatch = Stopwatch::start(&cluster.process_ids())?;
-    let Samples { nanos, errors, last_error, time } = run(cluster)?;
+    slice_of(&cluster.process_ids(), || run(cluster))
+}
+
+pub fn slice_of(servers: &[u32], run: impl FnOnce() -> Result<Samples>) -> Result<Slice> {
+    let stopwatch = Stopwatch::start(servers)?;
+    let Samples { nanos, errors, last_error, time } = run()?;
     let used = stopwatch.processor_time();
     if let Some(error) = last_error {
         eprintln!("{errors} operations have failed, the last one with: {error}");

@@ -94,7 +94,14 @@ pub fn is_among(word: &str, choices: &str) -> bool {
 
 /// Quotes and escapes `text` for SQL. A name takes `"`, and a string `'`.
 pub fn quoted(text: &str, quote: char) -> String {
-    format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")))
+    let mut quoted = String::with_capacity(text.len() + 2);
+    // Each piece gets quotes of its own, which doubles those between two pieces.
+    for piece in text.split(quote) {
+        quoted.push(quote);
+        quoted.push_str(piece);
+        quoted.push(quote);
+    }
+    quoted
 }
 
 /// Whether `text` begins with a command of the `sqlite3` program, which ends with its line. A line with `#` is a

@@ -1,11 +1,12 @@
 //! Converts between SQL values and CSV fields, for the output and the import of `slimcluster sql`. CSV has no types, so
 //! the declared type of the column decides.
 
-use slimcluster_script::{is_among, quoted};
+use std::borrow::Cow;
+
+use slimcluster_script::{Cell, is_among, quoted};
 
 use super::csv_numbers::{Numbers, is_digits};
 use super::csv_rows::{Field, NULL_MARK, SEPARATORS};
-use super::remote::Cell;
 
 /// The declared types that mean a number, separated by spaces.
 const NUMERIC_TYPES: &str =
@@ -50,11 +51,11 @@ impl ColumnType {
     }
 
     /// Formats a text as a CSV field, so that [`ColumnType::read`] returns the same text.
-    pub fn write(self, text: &str) -> String {
-        let text = if self.needs_apostrophe(text) { format!("'{text}") } else { text.to_owned() };
+    pub fn write(self, text: &str) -> Cow<'_, str> {
+        let text = if self.needs_apostrophe(text) { format!("'{text}").into() } else { Cow::from(text) };
         // In a column of any type, quotes keep a text such as `12` from being read back as a number.
         let looks_like_number = self == ColumnType::Any && exact_number(&text).is_some();
-        if needs_quotes(&text) || looks_like_number { quoted(&text, '"') } else { text }
+        if needs_quotes(&text) || looks_like_number { quoted(&text, '"').into() } else { text }
     }
 
     /// Parses a field, or returns the remedy if it does not fit the type. Quotes usually mark a text, but not in a file
@@ -84,18 +85,20 @@ impl ColumnType {
         let [yes, no] =
             if self == ColumnType::Boolean { ["true t yes y on", "false f no n off"] } else { ["true", "false"] };
         let digits = text.trim_start_matches(['-', '+']);
-        match (text.parse(), text.parse::<f64>()) {
+        if let Ok(number) = text.parse() {
+            return Ok(Cell::Integer(number));
+        }
+        match text.parse::<f64>() {
+            Ok(number) if number.is_finite() && !is_digits(digits) => Ok(Cell::Real { real: text.to_owned() }),
             // R, pandas and spreadsheets have these words for a missing number.
             _ if text.is_empty() || is_among(text, "na n/a #n/a nan") => Ok(Cell::Null),
             _ if is_among(text, yes) || is_among(text, no) => Ok(Cell::Integer(is_among(text, yes).into())),
-            (Ok(number), _) => Ok(Cell::Integer(number)),
+
             // This is a whole number beyond the range of `i64`, which only a float could hold.
-            (_, Ok(_)) if self != ColumnType::Real && is_digits(digits) => {
-                Err("it would lose digits, so use a text column")
-            }
+            Ok(_) if self != ColumnType::Real && is_digits(digits) => Err("it would lose digits, so use a text column"),
 
             // The shell prints `inf`, and PostgreSQL `Infinity`.
-            (_, Ok(number)) if number.is_finite() || is_among(digits, "inf infinity") => {
+            Ok(number) if number.is_finite() || is_among(digits, "inf infinity") => {
                 Ok(Cell::Real { real: text.to_owned() })
             }
             // SQLite has no type for dates, and suggests `NUMERIC` for them.
@@ -112,7 +115,10 @@ pub fn needs_quotes(text: &str) -> bool {
         || text == "NULL"
         || text.starts_with("\\x")
         || blob(text).is_some();
-    is_special || text.contains(SEPARATORS) || text.contains(['"', '\r', '\n'])
+    // Without a branch for each byte, the compiler checks many at once.
+    let is_delimiter =
+        |byte: u8| SEPARATORS.iter().chain(&['"', '\r', '\n']).fold(false, |found, it| found | (byte == *it as u8));
+    is_special || text.bytes().fold(false, |found, byte| found | is_delimiter(byte))
 }
 
 /// Whether the date functions of SQLite would not read this. Numbers may be Julian days or Unix times.

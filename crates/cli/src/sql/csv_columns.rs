@@ -3,13 +3,13 @@
 //! An *item* is one statement or dot command of the user's script. A *trial* is a request that is rolled back.
 
 use serde_json::json;
-use slimcluster_script::{begins_with, is_among, words};
+use slimcluster_script::{Cell, begins_with, is_among, words};
 
 use super::csv_cells::ColumnType;
 use super::csv_numbers::Numbers;
 use super::csv_rows::{Dialect, Field, SEPARATORS, filled_length, rows_of};
 use super::import::Content;
-use super::remote::{Cell, Remote, add_step};
+use super::remote::{Remote, add_step};
 use super::request::Request;
 use super::script::{Item, Sql};
 use crate::node::Failure;

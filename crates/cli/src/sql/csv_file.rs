@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use slimcluster_script::quoted;
+use slimcluster_script::{Cell, quoted};
 
 use super::csv_cells::{is_hex, is_unreadable_date, needs_quotes};
 use super::csv_columns::{Column, Role, by_name, by_position, columns_of_table, title_bytes, title_hint};
@@ -15,7 +15,7 @@ use super::csv_dialect::{empty_lines, without_padding};
 use super::csv_numbers::Numbers;
 use super::csv_rows::{Dialect, Field, NULL_MARK, SEPARATORS, filled_length, rows_of, separator_of};
 use super::import::{Content, Source};
-use super::remote::{Cell, Remote, add_step};
+use super::remote::{Remote, add_step};
 use super::request::Request;
 use super::script::{Item, Sql};
 use crate::node::Failure;

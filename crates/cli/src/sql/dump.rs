@@ -6,9 +6,9 @@
 use std::io::{self, BufWriter, Write as _};
 
 use serde_json::json;
-use slimcluster_script::{begins_with, is_complete, quoted};
+use slimcluster_script::{Cell, begins_with, is_complete, quoted};
 
-use super::remote::{Cell, Part, Remote, add_step};
+use super::remote::{Part, Remote, add_step};
 use super::request::{MATCHING, Request};
 use super::script::Sql;
 use crate::node::Failure;

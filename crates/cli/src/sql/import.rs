@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use slimcluster_script::is_among;
+use slimcluster_script::{Cell, is_among};
 use ureq::SendBody;
 
 use super::output::describe;
-use super::remote::{Cell, Part, Remote};
+use super::remote::{Part, Remote};
 use super::request::Request;
 use super::script::{self, Item};
 use super::transactions::normalize;

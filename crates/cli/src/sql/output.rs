@@ -4,16 +4,19 @@
 //! right results. So each becomes a query with the special column name [`DOT_COMMAND_COLUMN`]. When that result
 //! arrives, the printer applies the next queued [`DisplayCommand`].
 
+use core::fmt::NumBuffer;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
 use serde_json::json;
+use slimcluster_script::Cell;
 use unicode_width::UnicodeWidthStr as _;
 
 use super::csv_cells::ColumnType;
 use super::csv_rows::NULL_MARK;
-use super::remote::{Cell, Part, Rows};
+use super::remote::{Part, Rows};
 use crate::text::{number, printable};
 
 /// A result with this column stands for a dot command. Its rows, if any, are printed as plain lines.
@@ -55,6 +58,10 @@ pub struct Printer<W> {
     /// Empty between two results.
     columns: Vec<String>,
     types: Vec<ColumnType>,
+    /// The text before each value in JSON, such as `,"id":`.
+    json_names: Vec<String>,
+    /// The row that is being printed.
+    line: String,
     rows: usize,
     /// The rows of a table that are held back until the widths of its columns are known.
     buffered_rows: Vec<Vec<Cell>>,
@@ -82,6 +89,8 @@ impl<W: Write> Printer<W> {
             is_terminal,
             columns: Vec::new(),
             types: Vec::new(),
+            json_names: Vec::new(),
+            line: String::new(),
             rows: 0,
             buffered_rows: Vec::new(),
             widths: Vec::new(),
@@ -101,9 +110,10 @@ impl<W: Write> Printer<W> {
                 Ok(())
             }
             // This row belongs to a dot command, such as `.tables`.
-            Part::Row(row) if self.columns.is_empty() => {
-                row.iter().filter_map(text_of).try_for_each(|text| self.change(DisplayCommand::Print(text)))
-            }
+            Part::Row(row) if self.columns.is_empty() => row
+                .iter()
+                .filter_map(text_of)
+                .try_for_each(|text| self.change(DisplayCommand::Print(text.into_owned()))),
             Part::Row(row) => self.row(row),
         }
     }
@@ -145,12 +155,24 @@ impl<W: Write> Printer<W> {
             let mut names = std::iter::once(name.clone()).chain((2..).map(|count| format!("{name}:{count}")));
             self.columns.extend(names.find(|name| !self.columns.contains(name)));
         }
+        let start = |(at, name)| format!("{}{}:", if at > 0 { "," } else { "" }, json!(name));
+        self.json_names = self.columns.iter().enumerate().map(start).collect();
         write!(self.out, "[")
+    }
+
+    /// Prints `line`, and empties it.
+    fn print_line(&mut self, before: &str, after: &str) -> io::Result<()> {
+        if self.is_terminal {
+            self.line = printable(&self.line);
+        }
+        let printed = [before, &self.line, after].iter().try_for_each(|text| self.out.write_all(text.as_bytes()));
+        self.line.clear();
+        printed
     }
 
     fn row(&mut self, row: Vec<Cell>) -> io::Result<()> {
         self.rows += 1;
-        let safe = |line: String| if self.is_terminal { printable(&line) } else { line };
+
         match self.format {
             Format::Table => {
                 self.buffered_rows.push(row);
@@ -158,10 +180,19 @@ impl<W: Write> Printer<W> {
             }
             Format::Csv => {
                 let types = self.types.iter().chain(std::iter::repeat(&ColumnType::Text));
-                let line = row.iter().zip(types).map(|(cell, kind)| as_csv(cell, *kind)).collect::<Vec<_>>().join(",");
                 // Mark a row of only `NULL`s, because an import would skip it as empty.
-                let mark = if row.iter().all(|cell| matches!(cell, Cell::Null)) { NULL_MARK } else { "" };
-                writeln!(self.out, "{mark}{}", safe(line))
+                if row.iter().all(|cell| matches!(cell, Cell::Null)) {
+                    self.line += NULL_MARK;
+                }
+                for (at, (cell, kind)) in row.iter().zip(types).enumerate() {
+                    self.line += if at > 0 { "," } else { "" };
+                    match (cell, text_of(cell)) {
+                        (Cell::Null, _) => {}
+                        (_, Some(text)) => self.line += &kind.write(&text),
+                        _ => push_as_text(&mut self.line, cell),
+                    }
+                }
+                self.print_line("", "\n")
             }
             Format::Line => {
                 let width = self.columns.iter().map(|name| name.width()).max().unwrap_or(0).min(WIDTH_MAX);
@@ -179,10 +210,11 @@ impl<W: Write> Printer<W> {
                 })
             }
             Format::Json => {
-                let fields =
-                    self.columns.iter().zip(&row).map(|(name, cell)| format!("{}:{}", json!(name), as_json(cell)));
-                let before = if self.rows > 1 { ",\n" } else { "" };
-                write!(self.out, "{before}{{{}}}", safe(fields.collect::<Vec<_>>().join(",")))
+                for (start, cell) in self.json_names.iter().zip(&row) {
+                    self.line += start;
+                    self.line += &as_json(cell);
+                }
+                self.print_line(if self.rows > 1 { ",\n{" } else { "{" }, "}")
             }
         }
     }
@@ -221,12 +253,12 @@ fn as_text(cell: &Cell) -> String {
     }
 }
 
-fn text_of(cell: &Cell) -> Option<String> {
+fn text_of(cell: &Cell) -> Option<Cow<'_, str>> {
     match cell {
-        Cell::Text(text) => Some(text.clone()),
+        Cell::Text(text) => Some(text.into()),
         Cell::Bytes { text } => {
             // `Bytes` has the hexadecimal digits of a text that is not UTF-8.
-            Some(String::from_utf8_lossy(&hex::decode(text).unwrap_or_default()).into_owned())
+            Some(String::from_utf8_lossy(&hex::decode(text).unwrap_or_default()).into_owned().into())
         }
         _ => None,
     }
@@ -238,11 +270,12 @@ fn safe_lines(text: &str, between: &str) -> String {
     text.lines().map(safe).collect::<Vec<_>>().join(between)
 }
 
-fn as_csv(cell: &Cell, kind: ColumnType) -> String {
-    match (cell, text_of(cell)) {
-        (Cell::Null, _) => String::new(),
-        (_, Some(text)) => kind.write(&text),
-        _ => as_text(cell),
+/// Like [`as_text`], but a number needs no allocation.
+fn push_as_text(line: &mut String, cell: &Cell) {
+    match cell {
+        Cell::Integer(number) => *line += number.format_into(&mut NumBuffer::new()),
+        Cell::Real { real } => *line += real,
+        _ => *line += &as_text(cell),
     }
 }
 
@@ -252,7 +285,7 @@ fn as_json(cell: &Cell) -> String {
         Cell::Integer(number) => number.to_string(),
         // SQLite writes infinity in this way, too.
         Cell::Real { real } => real.replace("inf", "9e999"),
-        Cell::Text(_) | Cell::Bytes { .. } => json!(text_of(cell)).to_string(),
+        Cell::Text(_) | Cell::Bytes { .. } => serde_json::to_string(&text_of(cell)).unwrap_or_default(),
         Cell::Blob { hex } => json!({ "hex": hex }).to_string(),
     }
 }

@@ -6,12 +6,13 @@
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, BufRead as _, BufReader, Seek as _};
+use std::io::{self, BufRead, BufReader, Seek as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
+use slimcluster_script::Cell;
 use ureq::AsSendBody;
 
 use super::request::Request;
@@ -25,6 +26,7 @@ use crate::view::ClusterView;
 /// How often a request is repeated to find the node that has the shell's connection. Behind a load balancer, only some
 /// requests reach it.
 const TRIES_MAX: usize = 64;
+const ANSWER_BUFFER_BYTES: usize = 64 << 10;
 const CONNECTION_LOST: &str = "the node no longer has the connection of this shell, so its temporary tables are gone. \
                     The statement has not run: enter it again";
 
@@ -46,25 +48,6 @@ pub struct Remote {
     pub keeps_connection: bool,
     /// The random id of the SQLite connection that the node keeps for this shell.
     connection: Option<u64>,
-}
-
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(untagged, try_from = "Value")]
-pub enum Cell {
-    Null,
-    Integer(i64),
-    Text(String),
-    /// A float as text, so that infinity survives JSON.
-    Real {
-        real: String,
-    },
-    Blob {
-        hex: String,
-    },
-    /// The hexadecimal bytes of a text that is no UTF-8.
-    Bytes {
-        text: String,
-    },
 }
 
 /// A part of the results.
@@ -104,27 +87,6 @@ pub fn add_step(body: &mut Vec<u8>, step: &impl Serialize) {
     // A vector takes all bytes, and a step has only texts as keys.
     let _ = serde_json::to_writer(&mut *body, step);
     body.push(b'\n');
-}
-
-/// The derived code for an untagged enum would try each variant in turn, and format an error for each wrong one.
-impl TryFrom<Value> for Cell {
-    type Error = &'static str;
-
-    fn try_from(value: Value) -> Result<Cell, Self::Error> {
-        let cell = match value {
-            Value::Null => Some(Cell::Null),
-            Value::Number(number) => number.as_i64().map(Cell::Integer),
-            Value::String(text) => Some(Cell::Text(text)),
-            Value::Object(fields) => fields.into_iter().find_map(|(name, value)| match (name.as_str(), value) {
-                ("real", Value::String(real)) => Some(Cell::Real { real }),
-                ("hex", Value::String(hex)) => Some(Cell::Blob { hex }),
-                ("text", Value::String(text)) => Some(Cell::Bytes { text }),
-                _ => None,
-            }),
-            _ => None,
-        };
-        cell.ok_or("this is no value of SQL")
-    }
 }
 
 impl Outcome {
@@ -263,12 +225,14 @@ impl Remote {
             Failure { reason: format!("{why}{caveat}"), is_unknown: writes }
         };
         let answer = self.node.upload(&databases::path(action, &self.database), body, writes)?;
-        for line in BufReader::new(answer.into_reader()).lines().map_while(Result::ok) {
+        let (mut lines, mut buffer) =
+            (BufReader::with_capacity(ANSWER_BUFFER_BYTES, answer.into_reader()), String::new());
+        while let Some(line) = next_line(&mut lines, &mut buffer) {
             // The untagged enum would first copy each row.
             let is_row = line.starts_with('[');
-            match if is_row { serde_json::from_str(&line).map(Part::Row) } else { serde_json::from_str(&line) } {
+            match if is_row { serde_json::from_str(line).map(Part::Row) } else { serde_json::from_str(line) } {
                 // A line that is not a part of the results must be the outcome.
-                Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(&line) {
+                Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(line) {
                     Ok(outcome) if outcome.version > 0 => return Ok(outcome),
                     _ => break,
                 },
@@ -281,4 +245,10 @@ impl Remote {
         }
         Err(interrupted_by(&format!("{}: the answer is cut off, so check that the node runs", self.node.url())))
     }
+}
+
+/// Returns `None` at the end, or after an error.
+fn next_line<'a>(lines: &mut impl BufRead, buffer: &'a mut String) -> Option<&'a str> {
+    buffer.clear();
+    (lines.read_line(buffer).ok()? > 0).then(|| buffer.trim_end_matches('\n'))
 }

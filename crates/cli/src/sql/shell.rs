@@ -32,7 +32,8 @@ pub struct Shell {
 
 impl Shell {
     pub fn new(remote: Remote, format: Format) -> Self {
-        let printer = Printer::new(BufWriter::new(io::stdout()), format, io::stdout().is_terminal());
+        let printer =
+            Printer::new(BufWriter::with_capacity(64 << 10, io::stdout()), format, io::stdout().is_terminal());
         Shell { remote, has_quit: false, printer, transaction: Vec::new() }
     }
 

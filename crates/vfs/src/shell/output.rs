@@ -77,10 +77,10 @@ impl<'a> Output<'a> {
 
     fn write_row(&mut self, cells: &[Cell<'_>]) -> io::Result<()> {
         for (at, cell) in cells.iter().enumerate() {
-            self.write_all(if at == 0 { b"[" } else { b"," })?;
+            self.unsent.push(if at == 0 { b'[' } else { b',' });
             match *cell {
-                Cell::Null => write!(self, "null")?,
-                Cell::Integer(number) => write!(self, "{number}")?,
+                Cell::Null => self.unsent.extend(b"null"),
+                Cell::Integer(number) => serde_json::to_writer(&mut self.unsent, &number)?,
                 // A real number travels as text, because parsers of JSON may round it.
                 Cell::Real(number) => write!(self, r#"{{"real":"{number:?}"}}"#)?,
                 Cell::Text(bytes) => match str::from_utf8(bytes) {
@@ -110,8 +110,7 @@ impl<'a> Output<'a> {
             _ => return Err(io::ErrorKind::BrokenPipe.into()),
         };
         let began = Instant::now();
-        self.has_lost_client =
-            bytes > 0 && self.replica.background.block_on(pieces.send_timeout(piece, self.wait)).is_err();
+        self.has_lost_client = self.replica.background.block_on(pieces.send_timeout(piece, self.wait)).is_err();
         self.wait = self.wait.saturating_sub(began.elapsed());
         Ok(())
     }
@@ -127,6 +126,6 @@ impl Write for Output<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.send(self.unsent.len())
+        if self.unsent.is_empty() { Ok(()) } else { self.send(self.unsent.len()) }
     }
 }

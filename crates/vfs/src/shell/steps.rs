@@ -4,6 +4,7 @@
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use serde::Deserialize;
+use slimcluster_script::Cell as SentCell;
 
 use super::error::ShellError;
 use crate::ffi::Cell;
@@ -40,26 +41,24 @@ pub(super) struct Step {
     pub file: Option<String>,
 }
 
-/// One parameter. A real number travels as text, because parsers of JSON may round it, and a blob as hexadecimal.
+/// One parameter.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(try_from = "SentCell")]
 enum Param {
-    Text(String),
+    Text(Vec<u8>),
     Null,
     Integer(i64),
-    Real { real: String },
-    Blob { hex: Hex },
+    Real(f64),
+    Blob(Vec<u8>),
 }
-
-#[derive(Deserialize)]
-#[serde(try_from = "String")]
-struct Hex(Vec<u8>);
 
 /// Reads the steps one at a time, because a large body is in a temporary file.
 pub(super) struct Steps<'a> {
     body: BufReader<Body<'a>>,
     /// The limit for one line.
     bytes_max: u64,
+    /// Kept only for its memory.
+    line: Vec<u8>,
 }
 
 struct Body<'a> {
@@ -70,15 +69,16 @@ struct Body<'a> {
 
 impl<'a> Steps<'a> {
     pub fn new(file: &'a Journal, bytes_max: u64) -> Self {
-        Steps { body: BufReader::new(Body { file, read: 0 }), bytes_max }
+        Steps { body: BufReader::new(Body { file, read: 0 }), bytes_max, line: Vec::new() }
     }
 
     pub fn read(&mut self) -> Result<Option<Step>, ShellError> {
-        let mut line = Vec::new();
+        let line = &mut self.line;
+        line.clear();
         let malformed = |error| ShellError::new(format!("a line is malformed: {error}"));
-        match (&mut self.body).take(self.bytes_max).read_until(b'\n', &mut line).map_err(ShellError::new)? as u64 {
+        match (&mut self.body).take(self.bytes_max).read_until(b'\n', line).map_err(ShellError::new)? as u64 {
             0 => Ok(None),
-            bytes if bytes < self.bytes_max => serde_json::from_slice(&line).map(Some).map_err(malformed),
+            bytes if bytes < self.bytes_max => serde_json::from_slice(line).map(Some).map_err(malformed),
             bytes => Err(ShellError::new(format!("a statement has more than {} MiB: split it", bytes >> 20))),
         }
     }
@@ -93,21 +93,29 @@ impl<'a> Steps<'a> {
 impl Step {
     pub fn params(&self) -> Vec<Cell<'_>> {
         let cells = self.params.iter().map(|param| match param {
-            Param::Text(text) => Cell::Text(text.as_bytes()),
+            Param::Text(text) => Cell::Text(text),
             Param::Null => Cell::Null,
             Param::Integer(number) => Cell::Integer(*number),
-            Param::Real { real } => real.parse().map_or(Cell::Text(real.as_bytes()), Cell::Real),
-            Param::Blob { hex } => Cell::Blob(&hex.0),
+            Param::Real(number) => Cell::Real(*number),
+            Param::Blob(bytes) => Cell::Blob(bytes),
         });
         cells.collect()
     }
 }
 
-impl TryFrom<String> for Hex {
+impl TryFrom<SentCell> for Param {
     type Error = &'static str;
 
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        hex::decode(text).map(Hex).map_err(|_| "a blob needs pairs of hexadecimal digits")
+    fn try_from(cell: SentCell) -> Result<Self, Self::Error> {
+        let bytes = |digits: String| hex::decode(digits).map_err(|_| "a blob needs pairs of hexadecimal digits");
+        Ok(match cell {
+            SentCell::Null => Param::Null,
+            SentCell::Integer(number) => Param::Integer(number),
+            SentCell::Text(text) => Param::Text(text.into_bytes()),
+            SentCell::Real { real } => real.parse().map_or_else(|_| Param::Text(real.into_bytes()), Param::Real),
+            SentCell::Blob { hex } => Param::Blob(bytes(hex)?),
+            SentCell::Bytes { text } => Param::Text(bytes(text)?),
+        })
     }
 }
 
