@@ -22,10 +22,13 @@ use slimcluster_queue::Queues;
 use slimcluster_queue::internal::Intake;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::table::{BATCH_ROWS_MAX, Table};
+use crate::table::{BATCH_ROWS_MAX, Table, Waiting};
 
 /// The pause after a failure. Each refused push costs an entry of the log.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A round takes three commits, however few rows it moves. So rows collect for this time after a round that has left
+/// none behind. A job in a quiet outbox does not wait, and any other one for at most this time.
+const COLLECT_FOR: Duration = Duration::from_millis(8);
 
 pub(crate) struct Relay {
     table: Table,
@@ -56,7 +59,10 @@ struct RelayStats {
 /// The result of a round.
 #[derive(PartialEq, Eq)]
 enum Round {
+    /// The round has tried all rows that it has found.
     HasMoved,
+    /// A queue had more rows than one round takes.
+    HasBacklog,
     /// The outbox has no row, or only blocked ones.
     Idle,
     /// The database is removed, or has no outbox.
@@ -78,7 +84,11 @@ impl Relay {
             let result = match self.round().await {
                 Ok(Round::Ended) => return,
                 Ok(Round::Idle) => self.wait_for_work().await,
-                moved => moved.map(drop),
+                Ok(Round::HasMoved) => {
+                    sleep(COLLECT_FOR).await;
+                    Ok(())
+                }
+                other => other.map(drop),
             };
             self.pause_after_failure(result).await;
         }
@@ -95,7 +105,11 @@ impl Relay {
                 Ok(Round::Ended) => return,
                 Ok(Round::Idle) if self.blocked.is_empty() => return,
                 Ok(Round::Idle) => self.wait_for_work().await,
-                moved => moved.map(drop),
+                Ok(Round::HasMoved) => {
+                    sleep(COLLECT_FOR).await;
+                    Ok(())
+                }
+                other => other.map(drop),
             };
             self.pause_after_failure(result).await;
         }
@@ -139,18 +153,21 @@ impl Relay {
         if waiting.is_empty() {
             return Ok(Round::Idle);
         }
-        for queue in waiting.into_iter().map(|rows| rows.queue) {
+        let mut round = Round::HasMoved;
+        for Waiting { queue, rows, .. } in waiting {
             let last_reason = self.blocked.remove(&queue).map(|blocked| blocked.reason);
             // Retry a blocked queue with one row only, because its push will probably fail again.
-            if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await
-                && !self.table.0.is_removed()
-            {
-                let reason = error.to_string();
-                self.note_failure(Some(&queue), &reason, last_reason.as_ref());
-                self.blocked.insert(queue, Blocked { retry_at: Instant::now() + PAUSE, reason });
+            match self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await {
+                Ok(moved) if moved < rows => round = Round::HasBacklog,
+                Err(error) if !self.table.0.is_removed() => {
+                    let reason = error.to_string();
+                    self.note_failure(Some(&queue), &reason, last_reason.as_ref());
+                    self.blocked.insert(queue, Blocked { retry_at: Instant::now() + PAUSE, reason });
+                }
+                _ => {}
             }
         }
-        Ok(Round::HasMoved)
+        Ok(round)
     }
 
     /// Waits until an unblocked queue has a row, or a blocked one is due for a retry.
@@ -162,7 +179,8 @@ impl Relay {
         }
     }
 
-    async fn move_batch(&self, queue: &str, rows_max: usize) -> Result<(), BoxError> {
+    /// Returns the number of rows that it has moved.
+    async fn move_batch(&self, queue: &str, rows_max: usize) -> Result<u64, BoxError> {
         // The intake is the queue's interface for pushes with receipts.
         let intake = Intake::new(&self.queues, queue, &self.table.relay_name(), &self.hold)?;
         let rows = self.table.batch(queue, rows_max).await?;
@@ -173,7 +191,7 @@ impl Relay {
         }
         // Only the first rows of a queue can have been pushed, so only their receipts must stay.
         intake.forget_except(self.table.tokens_of_first_rows(queue).await?).await?;
-        refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+        refusal.map_or(Ok(queued_count as u64), |refusal| Err(refusal.into()))
     }
 
     /// Shows the health problem with this reason, or clears it.

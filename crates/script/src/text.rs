@@ -65,11 +65,12 @@ pub fn words(mut sql: &str) -> impl Iterator<Item = &str> + Clone {
 pub fn token_length(sql: &str) -> usize {
     let end = |from: usize, closing: &str| sql[from..].find(closing).map_or(sql.len(), |at| from + at + closing.len());
     match sql.as_bytes() {
-        [b'\'' | b'"' | b'`', ..] => {
+        [quote @ (b'\'' | b'"' | b'`'), ..] => {
             let mut length = 0;
             // A doubled quote belongs to the text.
             while sql[length..].starts_with(&sql[..1]) {
-                length = end(length + 1, &sql[..1]);
+                let closing = sql[length + 1..].find(char::from(*quote));
+                length = closing.map_or(sql.len(), |at| length + at + 2);
             }
             length
         }
@@ -89,7 +90,8 @@ pub fn begins_with(sql: &str, pattern: &[&str]) -> bool {
 
 /// Whether `word` is one of the `choices`, which spaces separate. Case does not count.
 pub fn is_among(word: &str, choices: &str) -> bool {
-    choices.split(' ').any(|choice| word.eq_ignore_ascii_case(choice))
+    // For such short pieces, a loop over bytes is faster than the search of `str::split`.
+    choices.as_bytes().split(|byte| *byte == b' ').any(|choice| word.as_bytes().eq_ignore_ascii_case(choice))
 }
 
 /// Quotes and escapes `text` for SQL. A name takes `"`, and a string `'`.

@@ -60,8 +60,8 @@ impl ColumnType {
 
     /// Parses a field, or returns the remedy if it does not fit the type. Quotes usually mark a text, but not in a file
     /// that quotes every field (`quotes_all`).
-    pub fn read(self, field: &Field, quotes_all: bool, numbers: &mut Numbers) -> Result<Cell, &'static str> {
-        let text = field.text.as_str();
+    pub fn read(self, field: &Field<'_>, quotes_all: bool, numbers: &mut Numbers) -> Result<Cell, &'static str> {
+        let text = &*field.text;
         let is_text = field.is_quoted && (!quotes_all || self == ColumnType::Text);
         if let Some(text) = text.strip_prefix('\'').filter(|rest| self.needs_apostrophe(rest)) {
             return Ok(Cell::Text(text.to_owned()));

@@ -133,7 +133,7 @@ fn names(word: &str, table: &str) -> bool {
 /// line. A single name would prove too little, unless it is the table's only column.
 pub fn title_bytes(text: &str, table_columns: &[Column]) -> usize {
     let is_column =
-        |field: &Field| table_columns.iter().any(|it| it.name.trim().eq_ignore_ascii_case(field.text.trim()));
+        |field: &Field<'_>| table_columns.iter().any(|it| it.name.trim().eq_ignore_ascii_case(field.text.trim()));
     let mut start = 0;
     for line in text.split_inclusive(['\n', '\r']).filter(|_| !table_columns.is_empty()).take(2 * TITLE_LINES_MAX) {
         for separator in SEPARATORS {
@@ -153,7 +153,7 @@ pub fn title_bytes(text: &str, table_columns: &[Column]) -> usize {
     0
 }
 
-pub fn by_name(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, String> {
+pub fn by_name(head: &[Field<'_>], table_columns: &[Column]) -> Result<Vec<Column>, String> {
     // `true`: an empty name at the end of the header does not count, even if it has quotes.
     let count = filled_length(head, true).max(1);
     if count > COLUMNS_MAX {
@@ -167,7 +167,7 @@ pub fn by_name(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, 
         let name = if let Ok(Cell::Text(name)) = ColumnType::Text.read(field, false, &mut Numbers::default()) {
             name
         } else {
-            field.text.clone()
+            field.text.to_string()
         };
         let name = name.trim().to_owned();
         let is_meant = |other: &&Column| other.name.trim().eq_ignore_ascii_case(&name);
@@ -188,14 +188,14 @@ pub fn by_name(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, 
     Ok(columns)
 }
 
-pub fn by_position(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, String> {
+pub fn by_position(head: &[Field<'_>], table_columns: &[Column]) -> Result<Vec<Column>, String> {
     let columns: Vec<_> = table_columns.iter().filter(|it| it.is_stored()).cloned().collect();
     let misfit = format!("--skip 1 needs a table with {} columns: leave it out to match them by name", head.len());
     if columns.len() == head.len() { Ok(columns) } else { Err(misfit + title_hint(head)) }
 }
 
 /// The likely cause of a refusal, if the first line has one cell. Reports and spreadsheets often begin with a title.
-pub fn title_hint(head: &[Field]) -> &'static str {
+pub fn title_hint(head: &[Field<'_>]) -> &'static str {
     match filled_length(head, true) {
         1 => ". The first line is probably a title above the header: if so, delete it",
         _ => "",

@@ -11,7 +11,7 @@ impl Dialect {
     /// A file counts as PostgreSQL's text format if it has tabs and a `\N`, each backslash begins an escape, and no
     /// cell is quoted as in CSV.
     pub fn of(text: &str, separator: char) -> Self {
-        let needs_quotes = |it: &Field| it.is_quoted && (it.text.is_empty() || it.text.contains(['"', '\t', '\n']));
+        let needs_quotes = |it: &Field<'_>| it.is_quoted && (it.text.is_empty() || it.text.contains(['"', '\t', '\n']));
         let has_csv_quotes = || {
             let rows: Result<Vec<_>, _> = rows_of(text, Dialect::plain(separator))
                 .map(|row| row.map(|it| it.1.iter().any(needs_quotes)))

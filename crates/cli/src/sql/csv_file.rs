@@ -92,7 +92,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
         if columns[0].role == Role::RowNumber {
             counter = Some(check_row_number(counter, &fields[0].text, line)?);
         }
-        let mut params = Vec::new();
+        let mut params = Vec::with_capacity(columns.len());
         for (column, field) in columns.iter().zip(&fields).filter(|(it, _)| it.is_stored()) {
             let name = &column.name;
             let cell = cell_of(column, field, quotes_all, &mut numbers);
@@ -129,11 +129,11 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
 /// The value of a field. An error has the column, and the remedy.
 fn cell_of(
     Column { name, kind, role }: &Column,
-    field: &Field,
+    field: &Field<'_>,
     quotes_all: bool,
     numbers: &mut Numbers,
 ) -> Result<Cell, String> {
-    let bare = if field.is_quoted { "" } else { field.text.as_str() };
+    let bare = if field.is_quoted { "" } else { &*field.text };
     match bare {
         NULL_MARK => return Ok(Cell::Null),
         // MySQL and SQL Server export this word. Quotes around all texts, or the column, may rule out its other

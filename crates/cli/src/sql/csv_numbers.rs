@@ -23,7 +23,7 @@ impl Numbers {
 
     /// Rewrites a number in the form `-1234.5`. Any other text stays as it is. An error has the remedy.
     pub fn plain<'a>(&mut self, text: &'a str) -> Result<Cow<'a, str>, &'static str> {
-        let plain = if text.parse::<f64>().is_ok() { None } else { self.respelled(text)? };
+        let plain = if is_digits(text) || text.parse::<f64>().is_ok() { None } else { self.respelled(text)? };
         if plain.is_none() && may_be_thousands(text.trim_start_matches(['-', '+']), '.') {
             self.has_relied_on_points = true;
         }

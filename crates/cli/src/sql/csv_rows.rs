@@ -1,5 +1,6 @@
 //! Detects the separator of a CSV file for `slimcluster sql --import`, and splits the file into rows and fields.
 
+use std::borrow::Cow;
 use std::io::Read as _;
 
 use slimcluster_script::quoted;
@@ -12,8 +13,8 @@ const SENTINEL: &str = "\0end";
 /// An unquoted field with this text is `NULL`, as in the exports of PostgreSQL and MySQL.
 pub const NULL_MARK: &str = "\\N";
 
-pub struct Field {
-    pub text: String,
+pub struct Field<'a> {
+    pub text: Cow<'a, str>,
     pub is_quoted: bool,
 }
 
@@ -39,7 +40,7 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
     let candidates: Vec<char> = SEPARATORS.into_iter().filter(|it| head.contains(*it)).collect();
     // Whether all rows that are not blank have the same number of fields with this separator.
     let fits = |separator: &char| {
-        let is_blank = |row: &Result<(u64, Vec<Field>), _>| {
+        let is_blank = |row: &Result<(u64, Vec<Field<'_>>), _>| {
             row.as_ref().is_ok_and(|(_, it)| it.iter().all(|it| it.text.trim().is_empty()))
         };
         let mut widths = rows_of(text, Dialect::of(text, *separator))
@@ -72,19 +73,21 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
 pub fn rows_of(
     text: &str,
     Dialect { separator, has_escapes }: Dialect,
-) -> impl Iterator<Item = Result<(u64, Vec<Field>), String>> {
+) -> impl Iterator<Item = Result<(u64, Vec<Field<'_>>), String>> {
     let first = text.split(['\r', '\n']).find(|line| !line.is_empty()).unwrap_or_default();
     let input = text.as_bytes().chain(&b"\n"[..]).chain(SENTINEL.as_bytes());
-    let reader = csv::ReaderBuilder::new()
+    let mut reader = csv::ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
         .quoting(!has_escapes)
         .delimiter(separator as u8)
         .from_reader(input);
     // Excel names the separator in a line of its own.
-    let records = reader.into_records().skip(usize::from(first == format!("sep={separator}")));
-    records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == SENTINEL)).map(move |record| {
-        let record = record.map_err(|error| error.to_string())?;
+    let mut record = csv::StringRecord::new();
+    if first == format!("sep={separator}") {
+        let _ = reader.read_record(&mut record);
+    }
+    let row_of = move |record: &csv::StringRecord| {
         // The position of a record lies before the line breaks that precede it.
         let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
         let rest = text.get(start..).unwrap_or_default();
@@ -98,35 +101,43 @@ pub fn rows_of(
         }
         let stray =
             || format!("line {line} has text after a closing quote: quote the whole cell, and double its quotes");
-        Ok((line, fields_of(&record, raw).ok_or_else(stray)?))
+        Ok((line, fields_of(record, raw).ok_or_else(stray)?))
+    };
+    std::iter::from_fn(move || match reader.read_record(&mut record) {
+        Ok(true) if record.as_slice() != SENTINEL => Some(row_of(&record)),
+        Ok(_) => None,
+        Err(error) => Some(Err(error.to_string())),
     })
 }
 
 /// A field of the text format. It counts as quoted if it looks like `NULL`, but is a text.
-fn unescaped(raw: &str) -> Field {
+fn unescaped(raw: &str) -> Field<'static> {
     let (mut text, mut rest) = (String::with_capacity(raw.len()), raw.chars());
     while let Some(next) = rest.next() {
         let escaped = if next == '\\' && raw != NULL_MARK { rest.next() } else { None };
         let meaning = escaped.and_then(|letter| "0bfnrtv".find(letter)).map(|at| b"\0\x08\x0c\n\r\t\x0b"[at].into());
         text.push(meaning.or(escaped).unwrap_or(next));
     }
-    Field { is_quoted: raw != NULL_MARK && (text.is_empty() || text == NULL_MARK || text == "NULL"), text }
+    Field { is_quoted: raw != NULL_MARK && (text.is_empty() || text == NULL_MARK || text == "NULL"), text: text.into() }
 }
 
 /// The reader does not say which cells had quotes, and drops stray ones. So this compares with the raw text.
-fn fields_of(record: &csv::StringRecord, mut raw: &str) -> Option<Vec<Field>> {
-    let cell = |text: &str| {
+fn fields_of<'a>(record: &csv::StringRecord, mut raw: &'a str) -> Option<Vec<Field<'a>>> {
+    let mut fields = Vec::with_capacity(record.len());
+    for text in record {
         let is_quoted = raw.starts_with('"');
-        let rest = if is_quoted { raw.strip_prefix(&quoted(text, '"')) } else { raw.strip_prefix(text) };
-        // Skip the separator after this cell. The raw text does not match if text has followed a closing quote.
-        raw = rest?.get(1..).unwrap_or_default();
-        Some(Field { text: text.to_owned(), is_quoted })
-    };
-    record.iter().map(cell).collect()
+        // The raw text does not match if text has followed a closing quote.
+        let rest = if is_quoted { raw.strip_prefix(&quoted(text, '"')) } else { raw.strip_prefix(text) }?;
+        fields
+            .push(Field { text: if is_quoted { text.to_owned().into() } else { raw[..text.len()].into() }, is_quoted });
+        // Skip the separator after this cell.
+        raw = rest.get(1..).unwrap_or_default();
+    }
+    Some(fields)
 }
 
 /// The number of fields up to the last non-empty one. Spreadsheets also save the empty cells to the right of the data,
 /// and below it.
-pub fn filled_length(fields: &[Field], quotes_all: bool) -> usize {
+pub fn filled_length(fields: &[Field<'_>], quotes_all: bool) -> usize {
     fields.iter().rposition(|it| (it.is_quoted && !quotes_all) || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
 }

@@ -8,9 +8,10 @@
 //! A limit without a burst size *takes* permits for immediate use. A limit with a burst size *books turns*: it reserves
 //! a future time slot for each permit (see `turns.rs`).
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 use crate::LogTime;
@@ -26,11 +27,18 @@ pub(super) fn permit_lifetime(per: Duration) -> Duration {
 }
 
 /// The time at which each budget will be full again.
+///
+/// Each check of a limit changes a budget on every node. Persistent trees would take three times as long for that. So
+/// a snapshot shares ordinary trees, and the next change copies them, which takes some milliseconds at [`RATES_MAX`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Budgets<String>", into = "Budgets<String>")]
+pub(super) struct Rates(Arc<Budgets<Arc<str>>>);
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Rates {
-    full_at: RedBlackTreeMapSync<String, LogTime>,
-    by_time: RedBlackTreeSetSync<(LogTime, String)>,
+struct Budgets<Name: Ord> {
+    full_at: BTreeMap<Name, LogTime>,
+    by_time: BTreeSet<(LogTime, Name)>,
 }
 
 /// A request for turns, in a limit with a burst.
@@ -77,7 +85,7 @@ impl Rates {
         let gained_per_lifetime = permits * lifetime / per.max(1);
         // The capacity and the missing permits are both measured in microseconds of refilling.
         let capacity = time_of(permits - gained_per_lifetime);
-        let missing = self.full_at.get(name).map_or(0, |full| full.since(now).as_micros());
+        let missing = self.0.full_at.get(name).map_or(0, |full| full.since(now).as_micros());
         let count = (capacity.saturating_sub(missing) * permits / per.max(1)).min(u128::from(wanted));
         if count == 0 {
             // The time until the budget has gained enough for one permit.
@@ -96,7 +104,7 @@ impl Rates {
         self.forget_full(now);
         let Booking { wanted, interval, ahead_max, pause } = booking;
         // For bookings, the stored time is the beginning of the next free turn.
-        let ahead = self.full_at.get(name).map_or(Duration::ZERO, |full| full.since(now));
+        let ahead = self.0.full_at.get(name).map_or(Duration::ZERO, |full| full.since(now));
         // Count the turns that begin within `ahead_max`. The `+ 1` is the first of them, which begins at `ahead`.
         let free = ahead_max.checked_sub(ahead).map_or(0, |free| free.as_micros() / interval.as_micros().max(1) + 1);
         let count = wanted.min(u32::try_from(free).unwrap_or(u32::MAX));
@@ -107,36 +115,53 @@ impl Rates {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.full_at.size()
+        self.0.full_at.len()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.full_at.contains_key(name)
+        self.0.full_at.contains_key(name)
     }
 
     /// Notes when a budget will be full. Returns `None` if there are too many budgets.
     fn set_full_at(&mut self, name: &str, full: LogTime) -> Option<()> {
-        if self.full_at.size() >= RATES_MAX && !self.has(name) {
-            return None;
-        }
-        self.remove(name);
-        self.by_time.insert_mut((full, name.to_owned()));
-        self.full_at.insert_mut(name.to_owned(), full);
+        let Budgets { full_at, by_time } = Arc::make_mut(&mut self.0);
+        let name = match full_at.get_key_value(name) {
+            Some((name, before)) => by_time.take(&(*before, Arc::clone(name)))?.1,
+            None if full_at.len() >= RATES_MAX => return None,
+            None => name.into(),
+        };
+        by_time.insert((full, Arc::clone(&name)));
+        full_at.insert(name, full);
         Some(())
     }
 
     fn forget_full(&mut self, now: LogTime) {
+        let Budgets { full_at, by_time } = Arc::make_mut(&mut self.0);
         for _ in 0..CLEANUP_BATCH {
-            let Some((_, name)) = self.by_time.first().filter(|(full, _)| *full <= now).cloned() else { return };
-            self.remove(&name);
+            if by_time.first().is_some_and(|(full, _)| *full <= now)
+                && let Some((_, name)) = by_time.pop_first()
+            {
+                full_at.remove(&name);
+            }
         }
     }
+}
 
-    fn remove(&mut self, name: &str) {
-        if let Some(full) = self.full_at.get(name).copied() {
-            self.full_at.remove_mut(name);
-            self.by_time.remove_mut(&(full, name.to_owned()));
-        }
+impl From<Budgets<String>> for Rates {
+    fn from(stored: Budgets<String>) -> Rates {
+        Rates(Arc::new(Budgets::of(stored.full_at.into_iter().map(|(name, full)| (name.into(), full)).collect())))
+    }
+}
+
+impl From<Rates> for Budgets<String> {
+    fn from(rates: Rates) -> Self {
+        Budgets::of(rates.0.full_at.iter().map(|(name, full)| (name.to_string(), *full)).collect())
+    }
+}
+
+impl<Name: Clone + Ord> Budgets<Name> {
+    fn of(full_at: BTreeMap<Name, LogTime>) -> Self {
+        Budgets { by_time: full_at.iter().map(|(name, full)| (*full, name.clone())).collect(), full_at }
     }
 }
 
@@ -160,10 +185,35 @@ mod tests {
         assert_eq!(take(100, 100).count, 8);
         assert_eq!(take(10_000, 100).count, 70);
         assert_eq!(rates.take(at(20_000), "y", 1, SECOND, 9).unwrap().count, 1, "one permit is always possible");
-        assert_eq!(rates.full_at.size(), 1, "full budgets are forgotten");
+        assert_eq!(rates.count(), 1, "full budgets are forgotten");
         let mut all =
             |permits: u32| rates.take(at(30_000), &permits.to_string(), permits, 3_600 * SECOND, 99).unwrap().count;
         assert_eq!([2, 5, 10].map(&mut all), [2, 5, 10], "a small budget is spent as a whole");
+    }
+
+    #[test]
+    fn a_snapshot_keeps_its_budgets_and_the_bytes_of_earlier_releases() {
+        #[derive(Serialize)]
+        struct Earlier {
+            full_at: rpds::RedBlackTreeMapSync<String, LogTime>,
+            by_time: rpds::RedBlackTreeSetSync<(LogTime, String)>,
+        }
+        let mut rates = Rates::default();
+        for (now, name) in [(0, "a"), (1, "b"), (2, "a")] {
+            rates.take(at(now), name, 10, SECOND, 1);
+        }
+        let snapshot = rates.clone();
+        rates.take(at(9_000), "c", 10, SECOND, 1);
+        let budgets = [("a", at(200)), ("b", at(101))].map(|(name, full)| (name.to_owned(), full));
+        let earlier = Earlier {
+            by_time: budgets.iter().map(|(name, full)| (*full, name.clone())).collect(),
+            full_at: budgets.into_iter().collect(),
+        };
+        let bytes = rmp_serde::to_vec_named(&snapshot).unwrap();
+        assert_eq!(bytes, rmp_serde::to_vec_named(&earlier).unwrap());
+        let mut loaded: Rates = rmp_serde::from_slice(&bytes).unwrap();
+        loaded.take(at(150), "c", 10, SECOND, 1);
+        assert_eq!(["a", "b", "c"].map(|name| loaded.has(name)), [true, false, true]);
     }
 
     /// A process asks as often as possible, and spends as late as allowed.

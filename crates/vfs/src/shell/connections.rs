@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI};
+use libsqlite3_sys::{SQLITE_OPEN_NOMUTEX, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::script::Mode;
@@ -76,8 +76,9 @@ impl Shells {
 
 pub(super) fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError> {
     let access = if mode == Mode::Read { SQLITE_OPEN_READONLY } else { SQLITE_OPEN_READWRITE };
-    let handle =
-        Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
+    // Only one thread at a time has the connection.
+    let flags = access | SQLITE_OPEN_URI | SQLITE_OPEN_NOMUTEX;
+    let handle = Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), flags)?;
     // A `Database` of `slimcluster-sqlite` has SQL functions of its own, which its schema may need.
     replica.wrapper().inspect(|wrapper| wrapper.equip(handle.raw()));
     Ok(handle)
