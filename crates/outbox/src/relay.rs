@@ -26,8 +26,8 @@ use crate::table::{BATCH_ROWS_MAX, Table, Waiting};
 
 /// The pause after a failure. Each refused push costs an entry of the log.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A round takes three commits, however few rows it moves. So rows collect for this time after a round that has left
-/// none behind. A job in a quiet outbox does not wait, and any other one for at most this time.
+/// A round takes three commits, however few rows it moves. So while rows come faster than rounds, they collect for this
+/// time between two rounds. Jobs that come one at a time do not wait.
 const COLLECT_FOR: Duration = Duration::from_millis(8);
 
 pub(crate) struct Relay {
@@ -59,10 +59,10 @@ struct RelayStats {
 /// The result of a round.
 #[derive(PartialEq, Eq)]
 enum Round {
-    /// The round has tried all rows that it has found.
+    /// The next round may begin at once.
     HasMoved,
-    /// A queue had more rows than one round takes.
-    HasBacklog,
+    /// The round has moved several rows, and has left no backlog.
+    KeepsUp,
     /// The outbox has no row, or only blocked ones.
     Idle,
     /// The database is removed, or has no outbox.
@@ -84,7 +84,7 @@ impl Relay {
             let result = match self.round().await {
                 Ok(Round::Ended) => return,
                 Ok(Round::Idle) => self.wait_for_work().await,
-                Ok(Round::HasMoved) => {
+                Ok(Round::KeepsUp) => {
                     sleep(COLLECT_FOR).await;
                     Ok(())
                 }
@@ -105,7 +105,7 @@ impl Relay {
                 Ok(Round::Ended) => return,
                 Ok(Round::Idle) if self.blocked.is_empty() => return,
                 Ok(Round::Idle) => self.wait_for_work().await,
-                Ok(Round::HasMoved) => {
+                Ok(Round::KeepsUp) => {
                     sleep(COLLECT_FOR).await;
                     Ok(())
                 }
@@ -153,21 +153,24 @@ impl Relay {
         if waiting.is_empty() {
             return Ok(Round::Idle);
         }
-        let mut round = Round::HasMoved;
+        let (mut moved_in_all, mut has_backlog) = (0, false);
         for Waiting { queue, rows, .. } in waiting {
             let last_reason = self.blocked.remove(&queue).map(|blocked| blocked.reason);
             // Retry a blocked queue with one row only, because its push will probably fail again.
             match self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await {
-                Ok(moved) if moved < rows => round = Round::HasBacklog,
+                Ok(moved) => {
+                    moved_in_all += moved;
+                    has_backlog |= moved < rows;
+                }
                 Err(error) if !self.table.0.is_removed() => {
                     let reason = error.to_string();
                     self.note_failure(Some(&queue), &reason, last_reason.as_ref());
                     self.blocked.insert(queue, Blocked { retry_at: Instant::now() + PAUSE, reason });
                 }
-                _ => {}
+                Err(_) => {}
             }
         }
-        Ok(round)
+        Ok(if moved_in_all > 1 && !has_backlog { Round::KeepsUp } else { Round::HasMoved })
     }
 
     /// Waits until an unblocked queue has a row, or a blocked one is due for a retry.

@@ -85,7 +85,12 @@ impl ColumnType {
         let [yes, no] =
             if self == ColumnType::Boolean { ["true t yes y on", "false f no n off"] } else { ["true", "false"] };
         let digits = text.trim_start_matches(['-', '+']);
-        if let Ok(number) = text.parse() {
+        // A float would lose the last digits of `9007199254740993.0`.
+        let whole = match text.split_once('.') {
+            Some((whole, zeros)) if self != ColumnType::Real && zeros.bytes().all(|it| it == b'0') => whole,
+            _ => text,
+        };
+        if let Ok(number) = whole.parse() {
             return Ok(Cell::Integer(number));
         }
         match text.parse::<f64>() {

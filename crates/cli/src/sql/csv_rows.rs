@@ -87,13 +87,13 @@ pub fn rows_of(
     if first == format!("sep={separator}") {
         let _ = reader.read_record(&mut record);
     }
-    let row_of = move |record: &csv::StringRecord| {
+    let row_of = move |record: &csv::StringRecord, is_last: bool| {
         // The position of a record lies before the line breaks that precede it.
         let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
         let rest = text.get(start..).unwrap_or_default();
         let (breaks, raw) = rest.split_at(rest.find(|it| it != '\r' && it != '\n').unwrap_or(0));
         let line = line + breaks.matches('\n').count() as u64;
-        if record.as_slice().ends_with(SENTINEL) {
+        if is_last {
             return Err(format!("line {line} opens a quote that never closes: check that the file is whole"));
         }
         if has_escapes {
@@ -103,10 +103,14 @@ pub fn rows_of(
             || format!("line {line} has text after a closing quote: quote the whole cell, and double its quotes");
         Ok((line, fields_of(record, raw).ok_or_else(stray)?))
     };
-    std::iter::from_fn(move || match reader.read_record(&mut record) {
-        Ok(true) if record.as_slice() != SENTINEL => Some(row_of(&record)),
-        Ok(_) => None,
-        Err(error) => Some(Err(error.to_string())),
+    std::iter::from_fn(move || {
+        let has_record = reader.read_record(&mut record).map_err(|error| error.to_string());
+        // Only the last record reaches into the sentinel.
+        let is_last = reader.position().byte() > text.len() as u64 + 1;
+        match has_record {
+            Ok(true) if !is_last || record.as_slice() != SENTINEL => Some(row_of(&record, is_last)),
+            other => other.err().map(Err),
+        }
     })
 }
 

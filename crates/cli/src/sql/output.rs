@@ -62,6 +62,7 @@ pub struct Printer<W> {
     json_names: Vec<String>,
     /// The row that is being printed.
     line: String,
+    has_replaced_bytes: bool,
     rows: usize,
     /// The rows of a table that are held back until the widths of its columns are known.
     buffered_rows: Vec<Vec<Cell>>,
@@ -91,6 +92,7 @@ impl<W: Write> Printer<W> {
             types: Vec::new(),
             json_names: Vec::new(),
             line: String::new(),
+            has_replaced_bytes: false,
             rows: 0,
             buffered_rows: Vec::new(),
             widths: Vec::new(),
@@ -172,6 +174,10 @@ impl<W: Write> Printer<W> {
 
     fn row(&mut self, row: Vec<Cell>) -> io::Result<()> {
         self.rows += 1;
+        if !self.has_replaced_bytes && row.iter().any(|cell| matches!(cell, Cell::Bytes { .. })) {
+            self.has_replaced_bytes = true;
+            eprintln!("warning: a text is not UTF-8, so some of its bytes are replaced: .dump and hex() keep them");
+        }
 
         match self.format {
             Format::Table => {

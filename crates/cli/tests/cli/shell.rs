@@ -138,6 +138,7 @@ async fn spaces_and_backslashes_stay_unless_the_whole_file_gives_them_a_meaning(
         ("b", "a\tb\n\\N\tC:\\temp\\data\n", "C:\\temp\\data"),
         ("b", "a\tb\n\\N\t\"x \"\"y\"\"\"\n", "x \"y\""),
         ("b", "a,b\n\\N,\n1,\"C:\\new,\\N,\"\n", "C:\\new,\\N,"),
+        ("b", "a,b\n1,x\n\0,end\n3,y\n", "x|end|y"),
         ("b, c", "sep=;\na;b, c\n1;x, y\n", "x, y"),
     ] {
         shell
@@ -156,6 +157,10 @@ async fn spaces_and_backslashes_stay_unless_the_whole_file_gives_them_a_meaning(
         assert!(output.status.success());
         assert_says(String::from_utf8(output.stderr).unwrap(), note);
     }
+    let damaged = shell.command("shop --format=csv", "SELECT CAST(x'e9' AS TEXT)").output().unwrap();
+    assert_says(String::from_utf8(damaged.stderr).unwrap(), "is not UTF-8");
+    shell.import("items.csv", "id,name\n9007199254740993.00,a\n").unwrap();
+    assert_eq!(shell.items(), "id,name,price\n9007199254740993,a,\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::LogTime;
 
@@ -28,10 +28,10 @@ pub(super) fn permit_lifetime(per: Duration) -> Duration {
 
 /// The time at which each budget will be full again.
 ///
-/// Each check of a limit changes a budget on every node. Persistent trees would take three times as long for that. So
-/// a snapshot shares ordinary trees, and the next change copies them, which takes some milliseconds at [`RATES_MAX`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "Budgets<String>", into = "Budgets<String>")]
+/// Each check of a limit changes a budget on every node. Persistent trees are slow at that. So
+/// a clone shares ordinary trees, and the next change copies them, which takes some milliseconds at [`RATES_MAX`].
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "Budgets<String>")]
 pub(super) struct Rates(Arc<Budgets<Arc<str>>>);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -136,11 +136,12 @@ impl Rates {
     }
 
     fn forget_full(&mut self, now: LogTime) {
-        let Budgets { full_at, by_time } = Arc::make_mut(&mut self.0);
         for _ in 0..CLEANUP_BATCH {
-            if by_time.first().is_some_and(|(full, _)| *full <= now)
-                && let Some((_, name)) = by_time.pop_first()
-            {
+            if self.0.by_time.first().is_none_or(|(full, _)| *full > now) {
+                return;
+            }
+            let Budgets { full_at, by_time } = Arc::make_mut(&mut self.0);
+            if let Some((_, name)) = by_time.pop_first() {
                 full_at.remove(&name);
             }
         }
@@ -153,9 +154,9 @@ impl From<Budgets<String>> for Rates {
     }
 }
 
-impl From<Rates> for Budgets<String> {
-    fn from(rates: Rates) -> Self {
-        Budgets::of(rates.0.full_at.iter().map(|(name, full)| (name.to_string(), *full)).collect())
+impl Serialize for Rates {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Budgets::of(self.0.full_at.iter().map(|(name, full)| (&**name, *full)).collect()).serialize(serializer)
     }
 }
 

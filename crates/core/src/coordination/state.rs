@@ -186,6 +186,11 @@ impl Coordination {
         [self.keys.bytes(), self.waiters, self.rates.count()]
     }
 
+    /// A copy for a reader that needs no rate limits. While a clone shares them, the next check would copy them all.
+    pub fn without_rates(&self) -> Self {
+        Coordination { rates: Rates::default(), ..self.clone() }
+    }
+
     pub fn keys(&self) -> &Keys {
         &self.keys
     }

@@ -84,10 +84,10 @@ impl Balancer {
         let mut locks = cluster.services().locks.shard_changes();
         let mut status = shared.watch_changes();
         loop {
-            // Skip a node that still replays its log, because it would show owners of the past. The clone of the state
+            // Skip a node that still replays its log, because it would show owners of the past. The copy of the state
             // is cheap, and releases its lock early.
             let is_current = shared.was_ready();
-            if is_current && let Ok(state) = coordination.read_applied(Coordination::clone) {
+            if is_current && let Ok(state) = coordination.read_applied(Coordination::without_rates) {
                 // The current owners may use another number of shards than this node.
                 let previous_shard_count = table.known().owners.count();
                 table.set_owners(table.set.owners(&state), &shared.view().configuration);
