@@ -110,6 +110,13 @@ impl Cluster {
     /// Leader tasks get up to 3 s to end first. Commands do not fail: they wait some milliseconds for the new leader. A
     /// leader that stops transfers its leadership by itself, so a deployment needs no call.
     ///
+    /// The leader replicates its remaining log entries to the successor, and steps down. The transfer fails if the
+    /// successor does not catch up within one election timeout, or longer in a slow cluster. The old leader then stays,
+    /// and restarts its leader tasks. It also rejects a successor that is much slower than the other voters.
+    ///
+    /// A leader also transfers its leadership by itself if its disk hangs or is full, if one of its files is corrupt,
+    /// or if one of its state machines has halted. That requires another voter without these faults.
+    ///
     /// # Errors
     /// [`TransferError`] says whether the leadership may still move.
     ///

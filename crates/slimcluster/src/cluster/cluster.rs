@@ -65,6 +65,30 @@ use crate::status::{HttpServer, Leader, Member, SERVER_TAG, Status, announce_htt
 /// | let operators change the cluster, under `/admin` | [`admin_router`](Cluster::admin_router) |
 /// | offer keys and locks to other languages, under `/v1` | [`api_router`](Cluster::api_router) |
 /// | do that with further routes of your own | [`api_router_with`](Cluster::api_router_with) |
+///
+/// # Effects on your process
+///
+/// The library changes no `ulimit`, environment variable or `tracing` subscriber. It has these effects:
+///
+/// * **Signals.** The handlers for SIGTERM and SIGINT stay installed. SIGPIPE keeps its action, and no socket of the
+///   library raises it.
+/// * **Threads.** A node keeps up to nine, and each database two. Others come and go with the work. Backups keep up to
+///   11, and log shipping 11 more. The HTTP server runs on your tokio runtime.
+/// * **Panics.** The library sets no hook. It catches the panics of state machines, tasks and jobs, unless you build
+///   with `panic = "abort"`.
+/// * **File descriptors.** The HTTP server closes client connections to keep a quarter of `ulimit -n` free, at most
+///   256.
+/// * **Heap.** Near the memory limit, and after checking a large snapshot, a node calls glibc's `malloc_trim`, which
+///   blocks allocations briefly.
+/// * **stderr.** A few notices at the start bypass your subscriber.
+/// * **SQLite's globals.** The first `attach` of a database initialises SQLite, so call `sqlite3_config` earlier. It
+///   wraps SQLite's allocator, and registers five VFSs and an auto-extension, which ignore your other databases. A
+///   `Database` of release 0.1.2 also hooks `localtime`.
+/// * **SQLite's page caches.** A write with `RETURNING` outside a transaction empties those of all connections, if
+///   SQLite has `SQLITE_ENABLE_MEMORY_MANAGEMENT`.
+/// * **SQLite's error log.** The self-tests of the first `attach` write to it, such as "misuse" and "constraint failed:
+///   t.a". So does each such `RETURNING` write: a notice (code 27) with `slimcluster_flush`. Retries add a line too, as
+///   after a change of the schema.
 #[derive(Clone)]
 pub struct Cluster {
     handle: Arc<Handle>,

@@ -25,8 +25,8 @@ use super::Problem;
 pub struct Condition(pub(crate) health::Condition);
 
 impl Condition {
-    /// Whether this node should take background work that another node can do as well. For example, a slow or drained
-    /// node should not.
+    /// Whether this node should take background work that another node can do as well. For example, a node should not
+    /// if it is slow or drained, or has a wrong clock.
     pub fn takes_jobs(self) -> bool {
         self.0.takes_jobs()
     }

@@ -149,6 +149,31 @@ kinds! {
     SnapshotFailed = "snapshot_failed", stops_writes: false, grace: None, cause: None, in_core: SnapshotFailed =>
         io::Problem::SNAPSHOT_REMEDY;
     /// The same commands have given a state machine another state here than on another node.
+    ///
+    /// The node whose state differs from the rest reports that its state "equals that on no other node". Only nodes
+    /// with the same executable file report a difference, because another build may encode the same state differently.
+    ///
+    /// States in memory of up to 4 MiB are compared in rounds of at most 4 MiB for all machines together. A difference
+    /// shows in its second round. The rounds are 2 s apart, or more if they would take over 1 % of a processor, so some
+    /// megabytes can take minutes. `slimcluster compare` also runs a second round if the digests of a small state
+    /// differ, and the nodes then pause again.
+    ///
+    /// Equal states can have different bytes, because each `HashMap` and `HashSet` has its own order. So if digests
+    /// differ, each node loads and encodes its own bytes up to 20 times. The difference counts only if both nodes
+    /// reproduce their digest. The result depends on the contents of the state:
+    ///
+    /// * With lists, sorted containers and `HashMap`s, the comparison finds each changed value, and each value that has
+    ///   moved within a list.
+    /// * With a `HashSet` or a `BinaryHeap`, which serde shows as a list, it finds each changed value. It finds no
+    ///   moved value, even in the other lists of that state. Use a `BTreeSet` to find both.
+    /// * With a hash container within a text or a byte string, it finds nothing. `slimcluster compare` says "cannot be
+    ///   compared", and exits with 0.
+    /// * Above 4 MiB, it finds each changed value, but no moved one. The nodes do not try to reproduce their digests,
+    ///   so a hash container within a text looks like a difference.
+    ///
+    /// Equal states also raise this problem if the order of a `Serialize` depends on the process. For example, a
+    /// `BTreeSet` of interned keys is sorted by the time at which each process first saw them. A hash map with a fixed
+    /// hasher, such as `FxHashMap`, may get another order after a restart, which counts if you collect it into a `Vec`.
     ReplicasDiffer = "replicas_differ", stops_writes: false, grace: Some(5), cause: None =>
         "A state in memory only seems to differ if the order of its `Serialize` depends on the process or its history, \
          as with interned keys or a hash map that is stored as a list: sort the items, or add \
@@ -190,6 +215,10 @@ kinds! {
     Restoring = "restoring", stops_writes: true, grace: None, cause: None =>
         "The node goes on by itself as soon as it can. If this lasts, check the other nodes and the backup target";
     /// This node is much slower than a majority of the others, because of its disk, its links or its processor.
+    ///
+    /// The disk latency in the text includes the wait for the previous fsync, so it can be up to twice the duration of
+    /// one fsync. A slow leader transfers the leadership to the fastest voter. Queue workers on a slow node take new
+    /// jobs only if the queue has no active worker elsewhere.
     SlowNode = "slow_node", stops_writes: false, grace: Some(5), cause: Some(Cause::Slow), in_core: SlowNode =>
         "Repair that part, or move the node. If the difference is intended, raise the election timeout on all nodes";
     /// A voter is much slower than a majority of the others.
@@ -223,6 +252,9 @@ kinds! {
     NearLimit = "near_limit", stops_writes: false, grace: Some(5), cause: Some(Cause::NearLimit) =>
         "Delete what is no longer needed, or raise the limit if it is a setting";
     /// This node has applied nothing for 10 s, although another voter has. It leaves all work to the others.
+    ///
+    /// A higher election timeout extends those 10 s. If a command is equally slow on all nodes, none of them is stuck,
+    /// and no work moves.
     ApplyStuck = "apply_stuck", stops_writes: true, grace: Some(0), cause: Some(Cause::ApplyStuck), in_core: ApplyStuck =>
         "Look for a read closure or an `apply` that blocks. A large snapshot may also take that long. The node goes on by itself afterwards";
     /// A task has ended, because the tokio runtime that started it was dropped.

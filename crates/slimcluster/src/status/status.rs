@@ -192,6 +192,17 @@ pub struct Status {
     pub condition: Condition,
     /// How many more voters may fail. Only voters that could complete a commit now count. `None` until a leader has
     /// said it.
+    ///
+    /// The leader computes this number, and sends it to all nodes. A voter counts if it responds to the leader, stores
+    /// each log entry within 2 s, and has no full disk, corrupt file or halted state machine. The 2 s are extended if
+    /// the whole cluster is slow.
+    ///
+    /// The connections between the voters count too, because the remaining voters must elect a leader. If two voters
+    /// cannot reach each other, three voters tolerate no failure, and five tolerate one. The nodes then report
+    /// `voters_unlinked`, and a zone may become critical. A missing connection counts after 7 s, or after about 30 s
+    /// with an election timeout of 2 s.
+    ///
+    /// A cluster that is configured to have a single voter tolerates no failure. That is not a health problem.
     pub tolerates: Option<usize>,
     /// The [zones](crate::ClusterBuilder::zone) whose loss would stop the cluster now, sorted. The list is empty if the
     /// cluster survives the loss of any one zone. A voter without a zone counts as lost with each of them.

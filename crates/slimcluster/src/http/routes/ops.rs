@@ -87,6 +87,27 @@ impl Cluster {
     /// * `GET /cluster/ui`: the dashboard, which shows the whole cluster. `GET /cluster/now` has its data.
     ///   `GET /cluster/live` sends that each second as server-sent events, for up to 32 operators and 32 other viewers.
     ///   Further viewers are refused.
+    ///
+    /// In `GET /cluster`, `version` is the node's release of SlimCluster, and `members[].build` is each node's build
+    /// name. `machines[].in_force` is the version under which the cluster applies the commands of a state machine.
+    /// `machines[].can_go_back` is `true` while the nodes run different versions and you can still roll back.
+    ///
+    /// # The dashboard
+    ///
+    /// The dashboard needs no external assets. It shows the replication lag of the nodes, and the leaders of the last
+    /// hour. In each list, rows that need attention come first. The filter box finds rows by their name, node or state,
+    /// also among thousands of databases. If the page's own node stops answering, the page marks its data as old.
+    /// Paused queues and dead jobs are flagged at the top of every view.
+    ///
+    /// The view of a queue shows its size, its workers, and its ready, delayed, running and dead jobs:
+    ///
+    /// * A job that waits for a retry is listed as delayed. Each job has its payload, its number of attempts and its
+    ///   last error. Finished jobs and earlier errors are not kept. You cannot search by payload.
+    /// * The buttons pause the queue, or act on one job, on all jobs in one state, or on all jobs with one job key.
+    ///   "Retry all" and "Delete all" change only the jobs that their question has counted, and none that arrive later.
+    ///   The node writes each change to its log output. Only your program can change the concurrency of the workers.
+    /// * The charts of finished and failed jobs cover the last hour, or the time since this node started, if that is
+    ///   shorter. For longer periods, use the queue metrics.
     pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.page_routes().with_state(())
     }
