@@ -72,8 +72,10 @@
 //! permit client or server authentication, whichever the chain is used for. A version 3 CA certificate needs `CA:TRUE`.
 //! Name constraints are enforced for host names, IP addresses, email addresses and URIs such as SPIFFE IDs.
 //!
-//! TLS differs from etcd in the ways that the guide lists, and also in these:
+//! The node logs the cause of a failed TLS handshake, at most once every 10 s. TLS differs from etcd in these ways:
 //!
+//! * Certificate revocation lists are not supported, and the name in a client certificate does not select a user.
+//! * RSA keys below 2048 bits, P-224, SHA-1 signatures and TLS versions before 1.2 are rejected.
 //! * If the server or [`import()`] uses an RSA key as its own private key, that key must have 2048, 3072 or 4096 bits.
 //! * Certificate policies are not evaluated. Outside the CA file, a certificate with a critical `policyConstraints`
 //!   extension is always rejected. A critical `certificatePolicies` extension is rejected too, except in unusual

@@ -27,6 +27,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// however long an outage lasts, and also after `slimcluster restore` and `slimcluster recover`. Only removing the
 /// queue with `Queue::remove` discards receipts early.
 ///
+/// While jobs come in quick succession, the relay moves them in batches, so a job may wait up to 10 ms more.
+///
 /// * **All job options work through the outbox.** Ordered jobs keep the commit order of their transactions. Delays and
 ///   deduplication start when the job reaches its queue, not when the transaction commits.
 /// * **Adding a job to the outbox fails** if the job is invalid, if it is larger than half the queue's size limit
@@ -56,6 +58,8 @@ impl Outbox {
 
     /// Like `Outbox::start`, for a program that has only a driver. Call it after [`DatabaseFile::import`], which needs
     /// an empty database.
+    ///
+    /// Such a program needs SQLite 3.38 or later, and can set `default-features = false` for this crate.
     ///
     /// From the first call on, this node serves the outboxes of all databases while it leads. A program that opens
     /// all its databases late calls [`Outboxes::start`] at its start instead.

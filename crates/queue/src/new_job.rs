@@ -15,6 +15,13 @@ use crate::state::{Content, Due, JobId, Priority, Push, Reply, is_default};
 ///
 /// The options `ordered`, `concurrency` and `rate` concern the jobs of one key. Without a key, they concern all jobs of
 /// the queue that have none.
+///
+/// The queue stores `concurrency` and `rate` for each key, not for each job. So a push with `concurrency(2)` also sets
+/// that limit for earlier jobs with the same key. Set the limits in every push, because the queue forgets them when the
+/// key has no jobs left.
+///
+/// `unique_while_waiting` and `idempotency_key` look for duplicates in the whole queue, even among jobs with different
+/// keys. A duplicate push adds nothing, and returns the id of the earlier job.
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until it is pushed"]
 pub struct NewJob<J> {
@@ -65,6 +72,8 @@ impl<J> NewJob<J> {
 
     /// Sets the job key, such as a customer id. Keys are served round-robin, so a key with many jobs does not delay the
     /// others. A key has 1 to 512 bytes.
+    ///
+    /// Keys need no registration. All jobs without a key form one group.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.options.key = Some(key.into());
         self
@@ -72,6 +81,8 @@ impl<J> NewJob<J> {
 
     /// The job starts only when all earlier ordered jobs of its key have finished, are dead, or were cancelled. Their
     /// delays and retries hold it up, whatever its priority is.
+    ///
+    /// An earlier ordered job whose payload cannot be deserialized holds it up, too.
     pub fn ordered(mut self) -> Self {
         self.options.ordered = true;
         self

@@ -72,6 +72,10 @@ impl<J> Schedules<J> {
     /// A failover neither skips a due time nor pushes its job twice. If several due times pass during a wait, without a
     /// leader, or while the queue is full, only the last one gets a job. A call that changes nothing writes nothing.
     ///
+    /// The schedule is stored in the key `slimcluster/queue/QUEUE/NAME`, and a key under `slimcluster/job/` remembers
+    /// its last job. The schedule is *late* if that job has been ready for 10 s, or holds up the next due time for
+    /// that long.
+    ///
     /// # Errors
     /// [`QueueError::Option`] for a wrong name or expression, for a job with an idempotency key, and for a new schedule
     /// beyond the limit of 10,000. [`QueueError::TooLarge`] for a payload of more than 64 KiB. It is safe to repeat the

@@ -96,6 +96,9 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
     /// may run again after a crash, so the handler must be safe to repeat. It must not block its thread, because it is
     /// cancelled only at an `.await`.
     ///
+    /// Tasks that the handler spawns are not cancelled with it. The worker logs a failed attempt as a `tracing`
+    /// warning, and the last one as an error.
+    ///
     /// At a graceful shutdown, the worker takes no more jobs. Its handlers get the node's
     /// [`job_grace_period`](slimcluster::ClusterBuilder::job_grace_period), and then 2 s after [`Hold::lost`] has
     /// returned. A job that has not finished by then is *interrupted*: it goes to another node, and loses no attempt.
@@ -107,6 +110,9 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
     /// attempt. The job's last attempt is a trial, however; if the crash interrupted the last attempt, that attempt is
     /// repeated as the trial. After the second crash, which uses no attempt, every further run is a trial. After a
     /// crash during its trial, the job is dead.
+    ///
+    /// A crash interrupts all jobs on the node, so the queue cannot tell which job caused it. The first crash usually
+    /// leads to no trial, because most crashes have another cause than a job.
     ///
     /// Before a trial, all workers on the node stop taking jobs, and the running jobs get 30 s to finish. The suspected
     /// job then has the node to itself for up to 30 s. If the trial takes longer, other jobs start alongside it, except

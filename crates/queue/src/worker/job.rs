@@ -28,6 +28,7 @@ pub struct Job<J> {
     pub attempts: u32,
     /// The right to run the job. Its fencing token is higher than those of all earlier attempts in this queue. It is
     /// lost when the handler ends, the job is cancelled, the node stops, or the node is cut off.
+    /// Later writes through it are rejected, but a write in flight may still be applied.
     pub hold: Hold,
 }
 

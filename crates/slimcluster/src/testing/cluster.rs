@@ -158,6 +158,9 @@ impl<T> TestCluster<T> {
     /// Ends a node without a word to the others. Its tasks end, and its data stays. Tasks that the setup has spawned by
     /// itself continue.
     ///
+    /// SlimCluster's own servers close within a second. The connections of your own server and axum's WebSocket tasks
+    /// stay open, so make them exit when `Cluster::stopping` resolves.
+    ///
     /// # Errors
     /// There is no such node.
     pub async fn crash(&mut self, node: usize) -> Result<(), TestError> {

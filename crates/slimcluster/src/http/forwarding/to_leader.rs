@@ -68,6 +68,9 @@ impl Cluster {
 /// If the asked node refuses, the request goes to the next leader, unless more than 64 KiB of its body were sent. Safe
 /// methods such as GET are repeated once if the connection breaks.
 ///
+/// If the leader's host disappears, a request that was already forwarded to it fails with status 504 after about 1.5 s.
+/// A former leader that is still running may finish the requests that it has accepted.
+///
 /// Use the same layer on every node, outside of all layers that read the body. For tonic, put it on the router that
 /// `Routes::into_axum_router` returns.
 ///
@@ -102,6 +105,9 @@ impl Cluster {
 ///
 /// Once a forwarded response has begun, it has no timeout and may be idle indefinitely. A gRPC client may also leave
 /// its request stream open and idle. Other clients may pause for up to 60 s while they send a request body.
+///
+/// If a response fails midway, the client sees a broken connection or stream. A gRPC client gets the status
+/// `UNAVAILABLE` with the outcome `unknown`.
 ///
 /// The forwarding node closes a WebSocket, a gRPC stream or a stream of server-sent events in these cases:
 ///

@@ -101,6 +101,13 @@ impl<S: Sync> FromRequestParts<S> for Shard {
 ///
 /// It forwards and answers as [`DelegateToLeader`](crate::http::DelegateToLeader) does. Use the same layer on every
 /// node. Its function must find the same key there, so the key must not depend on the address of the client.
+///
+/// A node that does not hold the shard rejects a forwarded request before any handler runs, and the forwarding node
+/// looks up the owner again.
+///
+/// One router can have several of these layers, and a `delegate_to_leader` layer. If two layers select the same
+/// request, the outer one decides where it runs. With `delegate_to_leader` outside, the handler runs on the leader,
+/// and cannot extract a `Shard`.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct DelegateToOwner(Delegate);

@@ -68,7 +68,32 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// `docs/use/tasks.md` describes the syntax, daylight saving time, and how to abandon a failing run.
+    /// `docs/use/tasks.md` describes how to list jobs, and how to abandon a failing run.
+    ///
+    /// Each run has a `tracing` span named `cron`, at the level `debug`. Its fields are `name`, `id` (the due time in
+    /// Unix seconds) and `attempt` (counted on each node).
+    ///
+    /// # Syntax
+    ///
+    /// * Day and month names, `L` (last) and `#` (the nth weekday of the month) are supported.
+    /// * A step can have a start value: `5/8` means 5, 13, 21 and so on. A week ends on Sunday, so `MON/2` includes it.
+    /// * If you restrict both the day of the month and the day of the week, the job runs when either field matches. To
+    ///   require both, put `+` before the day of the week: `0 0 1-7 * +MON` runs on the first Monday of each month.
+    ///
+    /// # Time zones and clock changes
+    ///
+    /// Time zones come from the host's database, or from a built-in database if the host has none.
+    ///
+    /// If daylight saving time skips or repeats the time of a job, the job runs once. The exception is a job whose hour
+    /// field covers every hour, which keeps its usual interval. In Berlin, for example, clocks skip the hour from 02:00
+    /// to 03:00 in spring, and repeat that hour in autumn:
+    ///
+    /// * `30 2 * * *` runs at 03:00 when spring skips 02:30, and only at the first 02:30 when autumn repeats it.
+    /// * `*/15 * * * *` runs every 15 minutes through both changes.
+    /// * `*/15 1-5 * * *` does not run during the second occurrence of the hour that autumn repeats.
+    ///
+    /// Jobs follow the leader's wall clock. If that clock goes back by 5 s or more, the node's log output,
+    /// `slimcluster tasks` and the dashboard report the jump.
     ///
     /// # Differences from Vixie cron
     ///
