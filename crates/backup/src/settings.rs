@@ -23,6 +23,24 @@ const RESTORE_AFTER_MIN: Duration = Duration::from_secs(4);
 const RESTORE_AFTER_MAX: Duration = Duration::from_secs(86_400);
 
 /// A target for the backups of one cluster, with its key and its schedule. All nodes need the same settings.
+///
+/// To configure backups in code, pass this value to the cluster builder's method `with`.
+///
+/// # Backups
+///
+/// A backup's name and time come from the timestamp of the log entry that it captures. After an interrupted backup, the
+/// next one uploads the changed chunks again. `slimcluster status` shows the progress. After a failure, the nodes retry
+/// in 5 s, and then back off to at most 15 minutes between attempts. The cluster logs each deletion of a backup.
+///
+/// # The target
+///
+/// * If the cluster's last backup is missing from the target, its volume may no longer be mounted. Backups then pause
+///   with the problem `backup_failed`, until that backup reappears or you run `slimcluster run slimcluster/backup`.
+/// * A cluster whose addresses have all changed looks like one that was started from copied disks. So it first watches
+///   the heartbeat in the target, and ships no log for up to a minute.
+/// * If an S3 server answers 403 for a missing object, as Ceph does, the node asks a listing whether the object exists.
+/// * If the target stops responding or is overloaded, `slimcluster backup` with `--list`, `--verify` or `--from` says
+///   so, and waits for up to five minutes.
 #[derive(Clone)]
 #[must_use]
 #[non_exhaustive]

@@ -42,6 +42,9 @@ impl Backups {
     /// waits until the target answers or the node has joined a cluster. Meanwhile, it answers health checks at
     /// `SLIMCLUSTER_HTTP`.
     ///
+    /// A target that fails or denies access may have backups, too. So an empty node waits until the target lists its
+    /// contents, and logs the reason every 10 s. A node with data never waits.
+    ///
     /// # Errors
     /// A setting is wrong, or the node cannot start. Nothing runs. A target that does not work is no error, but the
     /// problem [`BackupFailed`](slimcluster::ProblemKind::BackupFailed).

@@ -158,6 +158,9 @@ impl Backups {
     /// Lists the moments that the shipped log reaches. This finds missing objects, but only
     /// [`Backups::verify_log`] reads them.
     ///
+    /// An idle cluster uploads one object per minute, so its last minute may not be listed yet, although no write is
+    /// missing. `slimcluster backup --list --json` has these time ranges in the field `log` of the newest backup.
+    ///
     /// # Errors
     /// [`BackupError::Place`].
     pub async fn list_log(&self) -> Result<StoredLog> {
@@ -208,6 +211,11 @@ impl Backups {
     /// contact each other, only one continues: the node restored last, if the restores were at least a second apart.
     /// For the check at the first start, a cluster that was restored more than ten minutes earlier counts as the
     /// original.
+    ///
+    /// That check usually takes 3 to 6 s. If a node of the original cluster runs but does not answer, the restored node
+    /// waits longer, and says which node it is waiting for. A node without seeds or another discovery source skips the
+    /// check. A node that finds the original's leader creates the file `restore.refused`, so that a supervisor cannot
+    /// start it during a later network failure. `slimcluster restore --replace` removes that file.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the directory has data, the cluster may live, or the target lacks that moment.
