@@ -24,6 +24,34 @@
 //! * `docs/sqlite-drivers.md` in the repository: a recipe for each driver. See also `docs/sql/port-a-service.md`,
 //!   `docs/sql/caches-and-feeds.md` and `docs/reference/sqlite-differences.md`.
 //! * The head of `src/ffi/mod.rs`: what this crate assumes about SQLite beyond its documented interface.
+//!
+//! # When a statement with `RETURNING` cannot commit early
+//! Outside a transaction, the library commits such a statement before it returns the first row, because drivers ignore
+//! later errors. It cannot do that in these cases, so use a transaction or fetch all rows:
+//!
+//! * The statement uses a temporary database or one opened with `ATTACH`. Or its connection has such a database, and is
+//!   still fetching the rows of another query. `PRAGMA integrity_check` and `quick_check` open the temporary database.
+//! * In an earlier run of the same statement, your program wrote between two returned rows, or a virtual table wrote
+//!   during the commit.
+//! * The connection has your own commit hook or progress handler, or an authorizer that denies access to the library's
+//!   table `slimcluster_flush`.
+//! * SQLite is older than 3.39, or was compiled without extension support.
+//!
+//! # Your own hooks
+//! The library installs a trace hook and a progress handler on each connection, and SQLite allows only one of each. If
+//! you replace either, each write waits until the node's earlier commits are replicated. Your own trace hook has these
+//! further effects:
+//!
+//! * A write with `RETURNING` is refused outside a transaction.
+//! * `PRAGMA journal_mode` returns `delete` instead of `wal`.
+//! * With SQLite before 3.53, one query can be stale after a failed write to an FTS5 table. These versions keep the
+//!   read lock of that write, and the library needs its hook to release it.
+//! * If the cluster fails a statement within a transaction, the library puts its own hook back, and logs a warning.
+//!
+//! The library needs its hook after such a failure because SQLite may have ended the transaction, and each remaining
+//! statement would then commit by itself. So the connection rejects writes until you run `ROLLBACK`, `COMMIT` or
+//! `BEGIN`. This protection ends after 10 s, because rusqlite sends no `ROLLBACK` for a transaction that SQLite has
+//! ended. If you continue a transaction later than that, first check that `is_autocommit()` is false.
 
 #![warn(missing_docs)]
 

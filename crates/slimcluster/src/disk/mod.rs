@@ -5,6 +5,20 @@
 //! [`Cluster::replicate_on_disk`](crate::Cluster::replicate_on_disk). [`OnDisk`] is its handle.
 //!
 //! Each machine has a thread of its own. So a slow command delays neither locks nor other machines.
+//!
+//! # Export a large state
+//! Commands wait during `DiskStateMachine::export`, which runs for a backup or for a node that is far behind. Copying a
+//! file is quick only on the copy-on-write file systems XFS, Btrfs and APFS. Elsewhere, let your `Image` keep a read
+//! transaction open, and produce the bytes from it. A transfer reads the image in order, from its start. A second
+//! transfer or a backup may read it at the same time, so `Image::read` must accept any offset.
+//!
+//! # Files
+//! `sync_all` makes a file or a folder durable, and `sync_data` only the contents of a file.
+//!
+//! On Windows, `File::open` cannot open a folder, and a virus scanner may hold any file. So use `open_for_sync`,
+//! `rename` and `remove_file` of the module `files`, which work on all systems. The example in
+//! `docs/state-machines/state-on-disk.md` also needs another `export` there, because the lock of redb keeps other
+//! handles from reading its file.
 
 // Reading order: `machine` (the trait), `batch`, `erased` (the machine as the core sees it), `attach`, `handle`,
 // `subscriber`, `transfer` and `comparison` (the tasks that talk to peers), `throttle` (slows a transfer down),

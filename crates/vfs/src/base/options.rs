@@ -36,6 +36,8 @@ impl Options {
     /// How long an open transaction may hold up other writers: 10 s by default, and at least 100 ms. Then it loses the
     /// write lock, and its commit fails with [`Cause::TooSlow`](crate::Cause::TooSlow). A transaction that no writer
     /// waits for has no limit.
+    ///
+    /// Raise it if you run a long `VACUUM` while other connections write.
     #[must_use]
     pub fn hold_max(mut self, time: Duration) -> Self {
         self.hold_max = time;

@@ -96,6 +96,8 @@ impl DatabaseFile {
 
     /// Returns a handle whose addresses read without asking other nodes. Such reads work without a majority, also after
     /// a restart. They may lack the latest commits of other nodes. Writes are as safe as always.
+    ///
+    /// After a power loss, they can also miss earlier commits until the node has caught up.
     #[must_use]
     pub fn local(&self) -> Self {
         DatabaseFile { reads: Reads::Local, ..self.clone() }

@@ -19,6 +19,16 @@ use crate::replica::Request;
 /// db.migrate(sqlx::migrate!().set_ignore_missing(true).run(&pool)).await??;
 /// ```
 ///
+/// sqlx remembers the columns of each statement, so a connection of a plain pool always refuses `SELECT *` once
+/// another node has added a column. With your own progress handler, it also refuses transactions.
+///
+/// With `connect_lazy`, the pool first connects inside `db.migrate`, which waits until the cluster is up. Plain
+/// `connect` times out after 30 s if the other nodes start late, because options such as `journal_mode` read the
+/// database.
+///
+/// To set connection options, append them to `db.url()` with `&`, or parse it into `SqliteConnectOptions`. The `query!`
+/// macro and `sqlx-cli` run outside your process, so their `DATABASE_URL` must name a local file.
+///
 /// A connection that is checked out during the change keeps working if the change has only added tables or indexes.
 /// After any other change, that connection rejects new transactions, and statements with `*`, before they run.
 ///
