@@ -8,7 +8,7 @@ use crate::rules::{self, Tree};
 const TEST: &str = include_str!("../../crates/cli/tests/cli/errors.rs");
 /// The errors of these files and folders can reach a request.
 const SOURCES: &[&str] = &[
-    "crates/core/src/peers/message.rs",
+    "crates/core/src/wire/message.rs",
     "crates/queue/src/",
     "crates/slimcluster/src/error/operations.rs",
     "crates/slimcluster/src/replicated/",

@@ -52,6 +52,29 @@ const SLIMCLUSTER: Layers = Layers {
     aliases: &[("logging", "base"), ("log", "base")],
 };
 
+const CORE: Layers = Layers {
+    source: "crates/core/src/",
+    order: &[
+        "base/",
+        "log/",
+        "raft/",
+        "swim/",
+        "machine/",
+        "coordination/",
+        "bootstrap/",
+        "health/",
+        "wire/",
+        "io/",
+        "peers/",
+        "members/",
+        "context.rs",
+        "group/",
+        "node/",
+    ],
+    exceptions: &[],
+    aliases: &[],
+};
+
 const VFS: Layers = Layers {
     source: "crates/vfs/src/",
     order: &[
@@ -84,7 +107,7 @@ const VFS: Layers = Layers {
 };
 
 pub fn check(tree: &Tree) -> Vec<String> {
-    [SLIMCLUSTER, VFS].iter().flat_map(|layers| violations(tree, layers)).collect()
+    [CORE, SLIMCLUSTER, VFS].iter().flat_map(|layers| violations(tree, layers)).collect()
 }
 
 fn violations(tree: &Tree, layers: &Layers) -> Vec<String> {
@@ -179,6 +202,10 @@ mod tests {
         assert_eq!(with("vfs/src/session/new.rs", "use crate::{DatabaseFile, ffi::Handle};"), 2);
         assert_eq!(with("vfs/src/loose.rs", ""), 1);
         assert_eq!(with("vfs/src/replica/rewrite.rs", ""), 1);
+
+        assert_eq!(with("core/src/raft/new.rs", "use crate::{Index, log::storage::Write};"), 0);
+        assert_eq!(with("core/src/raft/new.rs", "use crate::{WriteQueue, node::Node};"), 2);
+        assert_eq!(with("core/src/loose.rs", ""), 1);
 
         let mut tree = repository.clone();
         tree.retain(|path, _| !path.starts_with("crates/slimcluster/src/os/"));

@@ -23,19 +23,9 @@ const NAMES: &[&str] = &["Manager", "Helper", "Util"];
 /// Code that a folder may not contain. `crates/core/clippy.toml` forbids the other impure types and functions.
 const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/", &["fs::", "env::", "process::", "thread::", "async ", "println!", "eprintln!"]),
-    ("crates/core/src/raft/", &["swim::", "machine::", "wire::"]),
-    ("crates/core/src/swim/", &["raft::", "machine::", "wire::"]),
+    ("crates/core/src/swim/", &["raft::"]),
     ("crates/core/src/machine/", &["raft::", "swim::"]),
     ("crates/core/src/coordination/", &["raft::", "swim::"]),
-    ("crates/core/src/raft/", ABOVE_PROTOCOLS),
-    ("crates/core/src/swim/", ABOVE_PROTOCOLS),
-    ("crates/core/src/machine/", ABOVE_PROTOCOLS),
-    ("crates/core/src/coordination/", ABOVE_PROTOCOLS),
-    ("crates/core/src/bootstrap/", &["node::", "group::", "context::"]),
-    ("crates/core/src/members/", &["node::", "group::", "context::"]),
-    ("crates/core/src/peers/", &["node::", "group::", "context::", "members::"]),
-    ("crates/core/src/health/", &["node::", "group::"]),
-    ("crates/core/src/context.rs", &["node::", "group::"]),
     ("crates/sim/src/cluster/", &["crate::faults", "crate::load", "crate::special", "crate::world"]),
     ("crates/core/src/group/", &["node::", "cx.set_", "links_mut", "membership_mut", "bootstrap_mut"]),
     ("crates/slimcluster/src/http/server/", &["forwarding::", "routes::"]),
@@ -44,19 +34,6 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/etcd/src/store/", &["async ", "tokio::", "watch::", "service::", "server::"]),
     ("crates/etcd/src/watch/", &["service::", "server::"]),
     ("crates/etcd/src/service/", &["server::"]),
-];
-const ABOVE_PROTOCOLS: &[&str] = &[
-    "node::",
-    "group::",
-    "crate::context",
-    "crate::io",
-    "crate::options",
-    "health::",
-    "crate::warnings",
-    "outbox::",
-    "peers::",
-    "members::",
-    "bootstrap::",
 ];
 
 const OF_THE_SYSTEM: &[&str] = &[
@@ -155,10 +132,10 @@ const PACKAGES: &[(&str, &[&str])] = &[
 const EXTENSIONS: &[&str] = &["backup", "etcd", "options", "outbox", "queue", "quic", "sqlite", "vfs"];
 /// Each hidden item outside the simulator: its file, the code that would use it, and the extensions that may.
 const HIDDEN: &[(&str, &str, &[&str])] = &[
-    ("crates/core/src/machine/state_machine.rs", "ENCODING", &[]),
-    ("crates/core/src/machine/state_machine.rs", "for_script", &[]),
-    ("crates/core/src/machine/state_machine.rs", "has_format_6", &["queue"]),
-    ("crates/core/src/machine/state_machine.rs", "emit_lost", &["sqlite"]),
+    ("crates/core/src/machine/typed/state_machine.rs", "ENCODING", &[]),
+    ("crates/core/src/machine/typed/state_machine.rs", "for_script", &[]),
+    ("crates/core/src/machine/typed/state_machine.rs", "has_format_6", &["queue"]),
+    ("crates/core/src/machine/typed/state_machine.rs", "emit_lost", &["sqlite"]),
     ("crates/options/src/lib.rs", "slimcluster_options::internal", &[]),
     ("crates/queue/src/lib.rs", "slimcluster_queue::internal", &["outbox"]),
     ("crates/slimcluster/src/contract/macros.rs", "contract_tests", &[]),

@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::storage::{Baseline, Identity, Phase};
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::{Baseline, Identity, Phase};
 use slimcluster_core::{HardState, Index, Run};
 use slimcluster_wal::{Agreement, Damage, Flaw, Inspection, Seen, SnapshotSummary, StdDisk, WalError};
 

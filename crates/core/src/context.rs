@@ -12,22 +12,22 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
 use crate::bootstrap::{self, Bootstrap, BootstrapOptions};
 use crate::coordination::Owner;
-use crate::format::FORMAT_MAX;
+use crate::io::options::NodeOptions;
+use crate::io::outbox::Outbox;
+use crate::io::warnings::Subject;
 use crate::io::{Event, Lane, LinkId, Member, MemberState, Meta, Output};
+use crate::log::format::FORMAT_MAX;
+use crate::log::storage::{Identity, Phase};
 use crate::members::Members;
-use crate::mutants::mutant;
-use crate::options::NodeOptions;
-use crate::outbox::Outbox;
 use crate::peers::echoes::Echoes;
 use crate::peers::links::{Contact, Links, Sender};
-use crate::peers::message::{Findings, Hello, PROTOCOL, PeerMessage};
 use crate::peers::releases::OlderPeers;
 use crate::raft::Raft;
-use crate::random::Random;
-use crate::storage::{Identity, Phase};
-use crate::warnings::Subject;
+use crate::wire::message::{Findings, Hello, PROTOCOL, PeerMessage};
 use crate::{ClusterUuid, Durability, Instant, NodeId, Nonce, swim};
 
 /// The node owns this value, and lends it to the group.

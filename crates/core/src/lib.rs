@@ -9,16 +9,18 @@
 //!
 //! `contributing/RULES.md` has the safety rules, which comments cite by number.
 //!
-//! Reading order, from the bottom to the top:
+//! Each layer imports only those above it in this table:
 //!
-//! 1. Data: [`time`], [`types`] (newtypes), [`run`] (log entries), [`storage`], [`mod@format`] (its versions).
-//! 2. Protocols: [`timeouts`], [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`].
-//! 3. The parts of a process: [`io`], `options`, `outbox` (outputs, and the ordered stream of writes), [`peers`],
-//!    `members`, [`bootstrap`]. `context` holds them.
-//! 4. [`health`], `group` (one Raft log), [`node`] (the process that hosts it), [`write_queue`] (writes to the
-//!    storage).
-//! 5. For tests: [`mod@mutants`] (`mutant!` marks a deliberate bug, and is false in a normal build) and
-//!    [`mod@situations`] (`sometimes` counts a rare case for the simulator).
+//! | Layer | Subject |
+//! |---|---|
+//! | [`base`] | Newtypes, time, seeded randomness, and the marks for tests |
+//! | [`log`] | Entries, the configuration, snapshots, and the contract with the storage |
+//! | [`raft`], [`swim`], [`machine`] | Consensus, membership and applying. None of the three knows another |
+//! | [`coordination`], [`bootstrap`], [`health`] | Locks and keys; forming a cluster; what a node is fit for |
+//! | [`wire`] | Messages between nodes, and their bytes |
+//! | [`io`] | The options, inputs and outputs of a node |
+//! | [`peers`], `members`, `context` | Connections; the list of members; the value that holds both |
+//! | `group`, [`node`] | One Raft log with all around it; the process that hosts it |
 //!
 //! Terms that many files use:
 //!
@@ -29,41 +31,26 @@
 //! * A *link* is a stream connection to a peer. It begins with a handshake, the *greeting*.
 //! * The *configuration* is the list of voters and learners.
 
+pub mod base;
 pub mod bootstrap;
 mod context;
 pub mod coordination;
-pub mod format;
 mod group;
 pub mod health;
 pub mod io;
+pub mod log;
 pub mod machine;
 mod members;
-pub mod mutants;
 pub mod node;
-mod options;
-mod outbox;
 pub mod peers;
-mod proposal;
 pub mod raft;
-pub mod random;
-pub mod recovery;
-pub mod run;
-pub mod situations;
-pub mod snapshots;
-pub mod sorted;
-pub mod storage;
 pub mod swim;
-pub mod time;
-pub mod timeouts;
-pub mod types;
-mod warnings;
 pub mod wire;
-pub mod write_queue;
 
-pub use run::{Block, Opening, Run, RunError, RunHeader, RunKind};
-pub use time::{Instant, LogTime, WallTime};
-pub use types::{
+pub use base::time::{Instant, LogTime, WallTime};
+pub use base::types::{
     ClusterUuid, CommandId, Durability, Generation, GroupId, HardState, Index, LogId, MachineId, NodeId, Nonce,
     SessionId, Term, WriteSeq,
 };
-pub use write_queue::WriteQueue;
+pub use io::write_queue::WriteQueue;
+pub use log::run::{Block, Opening, Run, RunError, RunHeader, RunKind};

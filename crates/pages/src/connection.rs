@@ -23,8 +23,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::base::situations::{Situation, sometimes, sometimes_if};
 use slimcluster_core::machine::disk::Bookmark;
-use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 
 use crate::answer::Answer;
 use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, Piece, ZEROS};

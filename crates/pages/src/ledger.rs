@@ -12,7 +12,7 @@
 //! A commit that is too large for one command is *staged*: its blocks come in chunks, and a last command commits them.
 
 use serde::{Deserialize, Serialize};
-use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
+use slimcluster_core::base::situations::{Situation, sometimes, sometimes_if};
 
 use crate::block::{BLOCK_BYTES, FILE_BYTES_MAX, count_of};
 use crate::command::{Action, Command, Commit, CommitId, Content, Pass, WriterId};

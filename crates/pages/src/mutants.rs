@@ -1,6 +1,6 @@
 //! The hook for mutation testing: deliberate bugs that the tests and the simulator must catch.
 //!
-//! `slimcluster_core::mutants` lists the bugs. Without the feature `mutants`, none is ever active.
+//! `slimcluster_core::base::mutants` lists the bugs. Without the feature `mutants`, none is ever active.
 //!
 //! * `mutant!(Name)` is true while that bug is planted.
 //! * `mutant!(Name => bug)` runs `bug` only then.
@@ -9,7 +9,7 @@
 macro_rules! mutant {
     ($mutant:ident) => {{
         #[cfg(feature = "mutants")]
-        let is_active = slimcluster_core::mutants::is_planted(slimcluster_core::mutants::Mutant::$mutant);
+        let is_active = slimcluster_core::base::mutants::is_planted(slimcluster_core::base::mutants::Mutant::$mutant);
         #[cfg(not(feature = "mutants"))]
         let is_active = false;
         is_active

@@ -7,7 +7,7 @@
 //! The log's share is only an estimate, because the log grows by whole segments, and other programs write too. So the
 //! writer checks again before each chunk, and gives up unless the rest still fits.
 
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::base::situations::{Situation, sometimes};
 
 use crate::block::offset_of;
 use crate::changes::{Blocks, Changes};

@@ -19,12 +19,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use slimcluster_core::ClusterUuid;
-use slimcluster_core::format::{self, FORMAT_FIRST, UnknownFormat};
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::format::{self, FORMAT_FIRST, UnknownFormat};
+use slimcluster_core::log::snapshots::{PIECE_BYTES, Received, Snapshot, SnapshotStore as _};
+use slimcluster_core::log::storage::{Baseline, Identity, Phase, StorageError};
 use slimcluster_core::machine::disk::{DiskError, Image, Incoming as _};
 use slimcluster_core::machine::version_of_snapshot;
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::snapshots::{PIECE_BYTES, Received, Snapshot, SnapshotStore as _};
-use slimcluster_core::storage::{Baseline, Identity, Phase, StorageError};
 
 use crate::directory::Directory;
 use crate::mutants::PlantedBug;

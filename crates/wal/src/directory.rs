@@ -298,7 +298,7 @@ impl StoreFile {
     }
 
     pub fn check_version(&self, version: u32) -> Result<(), WalError> {
-        slimcluster_core::format::check(version).map_err(|_| self.unknown_version(version))
+        slimcluster_core::log::format::check(version).map_err(|_| self.unknown_version(version))
     }
 
     pub fn unknown_version(&self, version: u32) -> WalError {

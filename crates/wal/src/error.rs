@@ -3,7 +3,7 @@
 
 use std::io;
 
-use slimcluster_core::format::UnknownFormat;
+use slimcluster_core::log::format::UnknownFormat;
 
 /// Damage in a file of the store: a checksum, length or sequence number that cannot be right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use slimcluster_core::bootstrap::founding_uuid;
 use slimcluster_core::coordination::time_of_recovery;
+use slimcluster_core::log::configuration::{ConfiguredNode, Standing};
+use slimcluster_core::log::recovery::{mark_of, next_base};
+use slimcluster_core::log::storage::{Identity, Phase, Write};
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::raft::{ConfiguredNode, Standing};
-use slimcluster_core::recovery::{mark_of, next_base};
-use slimcluster_core::storage::{Identity, Phase, Write};
 use slimcluster_core::{
     ClusterUuid, Durability, GroupId, HardState, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
 };

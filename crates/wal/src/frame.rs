@@ -18,7 +18,7 @@
 use std::io::{self, Read};
 
 use bytes::{BufMut, BytesMut};
-use slimcluster_core::format::FORMAT_FIRST;
+use slimcluster_core::log::format::FORMAT_FIRST;
 
 use crate::directory::{ReadBuffer, StoreFile};
 use crate::error::WalError;

@@ -11,7 +11,7 @@
 //! asks for that cluster (rule 46). Its first election replaces the vote.
 
 use prost::Message as _;
-use slimcluster_core::types::{COUNTER_MAX, StoreId};
+use slimcluster_core::base::types::{COUNTER_MAX, StoreId};
 use slimcluster_core::{GroupId, HardState, NodeId, Term};
 
 use crate::directory::{Directory, StoreFile};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use slimcluster_core::Index;
-use slimcluster_core::storage::Baseline;
+use slimcluster_core::log::storage::Baseline;
 
 use crate::directory::Directory;
 use crate::inspect::{files_of_store, in_usable_store};

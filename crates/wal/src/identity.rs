@@ -12,9 +12,9 @@
 //! files must exist too.
 
 use prost::Message as _;
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::storage::{Abandoned, Identity, Phase};
-use slimcluster_core::types::{COUNTER_MAX, StoreId};
+use slimcluster_core::base::types::{COUNTER_MAX, StoreId};
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::{Abandoned, Identity, Phase};
 use slimcluster_core::{ClusterUuid, Generation, NodeId};
 
 use crate::directory::Directory;

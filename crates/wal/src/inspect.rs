@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use slimcluster_core::storage::{Identity, KnownPeer, LogSummary};
+use slimcluster_core::log::storage::{Identity, KnownPeer, LogSummary};
 use slimcluster_core::{HardState, Run};
 
 use crate::directory::Directory;

@@ -2,8 +2,8 @@
 
 use slimcluster_core::NodeId;
 #[cfg(feature = "mutants")]
-use slimcluster_core::mutants::Mutant;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::mutants::Mutant;
+use slimcluster_core::base::types::StoreId;
 
 use crate::mutants::PlantedBug;
 

@@ -6,8 +6,8 @@
 //! empty list.
 
 use prost::Message as _;
-use slimcluster_core::storage::KnownPeer;
-use slimcluster_core::types::COUNTER_MAX;
+use slimcluster_core::base::types::COUNTER_MAX;
+use slimcluster_core::log::storage::KnownPeer;
 use slimcluster_core::{Generation, NodeId, Nonce};
 
 use crate::directory::Directory;

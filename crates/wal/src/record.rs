@@ -42,7 +42,7 @@
 //!   is the previous record's batch number, plus one if that record ended its batch.
 
 use bytes::{BufMut, BytesMut};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
 
 use crate::directory::ReadBuffer;
 use crate::error::WalError;
@@ -59,7 +59,7 @@ pub enum RecordKind {
     /// Summarizes the log before this segment, as Protobuf (see `segment.rs`). It is the first record of each segment,
     /// and occurs nowhere else.
     Checkpoint = 1,
-    /// The body is one *run*: consecutive entries of one term, in the layout of `crates/core/src/run.rs`. The record
+    /// The body is one *run*: consecutive entries of one term, in the layout of `crates/core/src/log/run.rs`. The record
     /// appends the run's entries, replacing any existing entries from the run's first index on. This is also how
     /// entries that conflict with a new leader's log are removed.
     Splice = 2,

@@ -41,9 +41,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use slimcluster_core::format::FORMAT_FIRST;
-use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
-use slimcluster_core::storage::{Baseline, Damaged, Identity, KnownPeer, LogSummary, Phase, Recovered};
+use slimcluster_core::base::situations::{Situation, sometimes, sometimes_if};
+use slimcluster_core::log::format::FORMAT_FIRST;
+use slimcluster_core::log::storage::{Baseline, Damaged, Identity, KnownPeer, LogSummary, Phase, Recovered};
 use slimcluster_core::{Generation, GroupId, HardState};
 
 use crate::directory::Directory;

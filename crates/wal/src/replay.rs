@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use slimcluster_core::format::FORMAT_MAX;
-use slimcluster_core::storage::LogSummary;
+use slimcluster_core::log::format::FORMAT_MAX;
+use slimcluster_core::log::storage::LogSummary;
 use slimcluster_core::{GroupId, Index, Run, RunError};
 
 use crate::error::WalError;

@@ -10,7 +10,7 @@
 //! *t* verifies anywhere after the end, then batch *t* had been fsynced, and the log is **damaged**. Otherwise the end
 //! is clean, or *torn*: a crash interrupted the write of batch *t*.
 
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
 
 use crate::directory::{Directory, ReadBuffer, StoreFile};
 use crate::error::WalError;

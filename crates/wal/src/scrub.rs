@@ -17,8 +17,8 @@ use std::ops::Range;
 use std::sync::PoisonError;
 
 use slimcluster_core::Index;
-use slimcluster_core::snapshots::PIECE_BYTES;
-use slimcluster_core::storage::LatentDamage;
+use slimcluster_core::log::snapshots::PIECE_BYTES;
+use slimcluster_core::log::storage::LatentDamage;
 
 use crate::directory::{ReadBuffer, StoreFile};
 use crate::error_kinds::{is_forbidden, retryable_if_full};

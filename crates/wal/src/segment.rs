@@ -42,9 +42,9 @@
 
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
-use slimcluster_core::format::FORMAT_FIRST;
-use slimcluster_core::storage::LogSummary;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::format::FORMAT_FIRST;
+use slimcluster_core::log::storage::LogSummary;
 use slimcluster_core::{GroupId, HardState, Index, LogId, Term};
 
 use crate::directory::{ReadBuffer, StoreFile};

@@ -41,12 +41,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
-use slimcluster_core::format::FORMAT_DISK;
+use slimcluster_core::base::situations::{Situation, sometimes};
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::format::FORMAT_DISK;
+use slimcluster_core::log::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
+use slimcluster_core::log::storage::{self, Baseline, StorageError};
 use slimcluster_core::machine::{last_commands_on_disk, version_of_snapshot};
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
-use slimcluster_core::storage::{self, Baseline, StorageError};
-use slimcluster_core::types::StoreId;
 use slimcluster_core::{Index, LogId};
 
 use crate::directory::{Directory, StoreFile, WeakDirectory};

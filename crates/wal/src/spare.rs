@@ -10,7 +10,7 @@
 //! numbers, so they count neither as entries nor as damage. A user's command among the old bytes could imitate a valid
 //! record only if its sender knew the random store id, which no network message contains.
 
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::base::situations::{Situation, sometimes};
 
 use crate::directory::{Directory, StoreFile};
 use crate::error::WalError;

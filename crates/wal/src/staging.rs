@@ -16,8 +16,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use slimcluster_core::recovery::{REFUSAL_FILE, original_in};
-use slimcluster_core::storage::{Phase, Recovered};
+use slimcluster_core::log::recovery::{REFUSAL_FILE, original_in};
+use slimcluster_core::log::storage::{Phase, Recovered};
 
 use crate::backup::BackupError;
 use crate::directory::Directory;
@@ -224,8 +224,8 @@ fn at(path: &Path) -> impl Fn(io::Error) -> BackupError {
 #[cfg(test)]
 mod tests {
     use slimcluster_core::NodeId;
-    use slimcluster_core::storage::Identity;
-    use slimcluster_core::types::StoreId;
+    use slimcluster_core::base::types::StoreId;
+    use slimcluster_core::log::storage::Identity;
 
     use super::*;
     use crate::{FreshIds, Options, Wal};

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::{fs, io};
 
+use slimcluster_core::log::storage::LogSummary;
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::storage::LogSummary;
 use slimcluster_core::{Index, LogId, Term};
 
 use crate::directory::Directory;

@@ -1,7 +1,7 @@
 //! Implements the storage traits of the core for the write-ahead log. Each method only forwards to the method of
 //! [`Wal`] or [`WalReader`] that documents it, and converts the error.
 
-use slimcluster_core::storage::{
+use slimcluster_core::log::storage::{
     Baseline, Fetched, KnownPeer, LatentDamage, StorageError, StorageReader, StorageWriter, Stored, Write,
 };
 use slimcluster_core::{GroupId, Index};

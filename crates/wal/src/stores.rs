@@ -14,8 +14,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use slimcluster_core::storage::{Damaged, Phase};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::{Damaged, Phase};
 
 use crate::directory::Directory;
 use crate::error::{Damage, WalError};

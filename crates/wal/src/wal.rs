@@ -35,10 +35,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 
 use bytes::BytesMut;
-use slimcluster_core::format::{self, FORMAT_MAX};
-use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
-use slimcluster_core::snapshots::LOG_PER_SNAPSHOT;
-use slimcluster_core::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
+use slimcluster_core::base::situations::{Situation, sometimes, sometimes_if};
+use slimcluster_core::log::format::FORMAT_MAX;
+use slimcluster_core::log::snapshots::LOG_PER_SNAPSHOT;
+use slimcluster_core::log::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
+use slimcluster_core::machine::format_raised_by;
 use slimcluster_core::{GroupId, HardState, Index, Run};
 
 use crate::directory::{Directory, StoreFile};
@@ -407,7 +408,7 @@ impl Wal {
     }
 
     fn write_batch(&mut self, batch: &[Write]) -> Result<(), WalError> {
-        let required_format = batch.iter().flat_map(|write| &write.runs).filter_map(format::raised_by).max();
+        let required_format = batch.iter().flat_map(|write| &write.runs).filter_map(format_raised_by).max();
         self.raise_format(required_format)?;
         let mut hard_state = None;
         let mut bodies = Vec::new();

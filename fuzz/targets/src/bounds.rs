@@ -1,7 +1,7 @@
 //! Changes one number of a valid message to `COUNTER_MAX` or more. Random mutation seldom does this, because the length
 //! of every enclosing message must change too.
 
-use slimcluster_core::types::COUNTER_MAX;
+use slimcluster_core::base::types::COUNTER_MAX;
 
 const VALUES: [u64; 3] = [COUNTER_MAX, COUNTER_MAX + 1, u64::MAX];
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use slimcluster_core::base::types::COUNTER_MAX;
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::machine::{MachineEntry, SessionEntry};
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::types::COUNTER_MAX;
 
 use crate::allocations;
 

@@ -1,6 +1,6 @@
 //! The small files of a data directory, each in an otherwise valid store.
 
-use slimcluster_core::types::COUNTER_MAX;
+use slimcluster_core::base::types::COUNTER_MAX;
 
 use crate::draw::Draw;
 use crate::seal;
@@ -29,7 +29,7 @@ pub fn peers(bytes: &[u8]) {
     assert!(recovered.peers.iter().all(|peer| peer.generation.0 <= COUNTER_MAX), "{:?}", recovered.peers);
 }
 
-fn judge_with(name: &str, content: Vec<u8>) -> Option<slimcluster_core::storage::Recovered> {
+fn judge_with(name: &str, content: Vec<u8>) -> Option<slimcluster_core::log::storage::Recovered> {
     let mut files: Files = store::sample().1;
     files.insert(name.to_owned(), content);
     store::judge(&files)

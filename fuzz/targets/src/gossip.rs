@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::base::types::COUNTER_MAX;
 use slimcluster_core::swim::{HTTP_BYTES_MAX, Message, NAME_BYTES_MAX, RESTARTING_MAX, is_usable};
-use slimcluster_core::types::COUNTER_MAX;
 use slimcluster_core::wire::{
     Codec, cluster_tag, decode_announcement, decode_datagram, encode_announcement, encode_datagram, sizer,
 };

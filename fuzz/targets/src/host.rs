@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use slimcluster_core::log::snapshots::{MemorySnapshots, PieceWriter};
+use slimcluster_core::log::storage::Baseline;
 use slimcluster_core::machine::{
     Applied, ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, CommandOutcome, Host, MachineEntry, MachineError,
     MessagePack, ReadableCommands, SessionEntry, StateMachine, Typed, Waiting,
 };
-use slimcluster_core::snapshots::{MemorySnapshots, PieceWriter};
-use slimcluster_core::storage::Baseline;
 use slimcluster_core::{
     Block, CommandId, Generation, GroupId, Index, LogId, LogTime, MachineId, NodeId, Run, RunHeader, RunKind,
     SessionId, Term, WallTime,

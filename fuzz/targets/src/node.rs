@@ -8,22 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::base::types::StoreId;
 use slimcluster_core::bootstrap;
 use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkEnd, LinkId, Meta, Output, RequestId};
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::snapshots::MemorySnapshots;
+use slimcluster_core::log::storage::{Baseline, Fetched, Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
-use slimcluster_core::peers::message::{
+use slimcluster_core::raft::{
+    self, AppendEntries, AppendEntriesResponse, Conflict, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse,
+    Resign,
+};
+use slimcluster_core::wire::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece, Question,
 };
-use slimcluster_core::raft::{
-    self, AppendEntries, AppendEntriesResponse, Configuration, ConfiguredNode, Conflict, PreVote, PreVoteResponse,
-    RequestVote, RequestVoteResponse, Resign, Standing,
-};
-use slimcluster_core::snapshots::MemorySnapshots;
-use slimcluster_core::storage::{Baseline, Fetched, Identity, LogSummary, Phase, Recovered};
-use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::{
     Assembler, Codec, FRAME_BYTES_MAX, cluster_tag, decode_datagram, decode_peer_message, encode_peer_message,
 };
@@ -474,8 +475,8 @@ impl Trial {
             generation: Generation(draw.edgy() >> 16),
             nonce: Nonce(draw.edgy()),
             last: LogId::ZERO,
-            format_max: peer.0.is_multiple_of(2).then_some(slimcluster_core::format::FORMAT_MAX),
-            protocol: slimcluster_core::peers::message::PROTOCOL,
+            format_max: peer.0.is_multiple_of(2).then_some(slimcluster_core::log::format::FORMAT_MAX),
+            protocol: slimcluster_core::wire::message::PROTOCOL,
             meta: Meta { http: None, consensus: true, ..Meta::default() },
             bootstrap: Some(bootstrap),
         }
@@ -610,7 +611,7 @@ fn draw_bootstrap(draw: &mut Draw<'_>) -> bootstrap::Message {
         0 => bootstrap::Message::Promises { uuid: UUID, promised: ids(draw) },
         _ => {
             let node = NodeId(u128::from(draw.u8() % 6));
-            bootstrap::Message::Abandoned(vec![slimcluster_core::storage::Abandoned { node, set: ids(draw) }])
+            bootstrap::Message::Abandoned(vec![slimcluster_core::log::storage::Abandoned { node, set: ids(draw) }])
         }
     }
 }

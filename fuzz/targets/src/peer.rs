@@ -4,11 +4,11 @@
 //! length in two bytes, and its contents. All other bytes are the log entries that the message carries.
 
 use bytes::Bytes;
+use slimcluster_core::base::types::COUNTER_MAX;
 use slimcluster_core::bootstrap;
-use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::raft::{self, AppendEntries};
 use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
-use slimcluster_core::types::COUNTER_MAX;
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{
     Assembled, Assembler, Codec, HANDSHAKE_BYTES_MAX, MESSAGE_BYTES_MAX, decode_peer_message, encode_peer_message,
 };
@@ -154,7 +154,9 @@ fn check_bounds(message: &PeerMessage) {
         PeerMessage::SnapshotOffer { baseline, .. } => assert!(baseline.last.index.0 <= COUNTER_MAX, "{baseline:?}"),
         PeerMessage::ChangeRefused { reason, .. } => assert!(reason.len() <= 1_024, "{reason}"),
         PeerMessage::Piece(piece) => assert!(piece.topic.len() <= 64, "{piece:?}"),
-        PeerMessage::Report(report) => assert!(report.hindered.len() <= 2 * raft::NODES_MAX, "{report:?}"),
+        PeerMessage::Report(report) => {
+            assert!(report.hindered.len() <= 2 * slimcluster_core::log::configuration::NODES_MAX, "{report:?}")
+        }
         PeerMessage::Change { .. }
         | PeerMessage::Receipt(_)
         | PeerMessage::Echo(_)
@@ -186,7 +188,9 @@ fn check_bootstrap(message: &bootstrap::Message) {
                 assert!(members.len() <= IDS_MAX);
             }
         }
-        bootstrap::Message::Invitation(founders) => assert!(founders.nodes().len() <= raft::NODES_MAX),
+        bootstrap::Message::Invitation(founders) => {
+            assert!(founders.nodes().len() <= slimcluster_core::log::configuration::NODES_MAX)
+        }
         bootstrap::Message::Promises { promised, .. } => assert!(promised.len() <= IDS_MAX),
         bootstrap::Message::Abandoned(abandoned) => {
             assert!(abandoned.len() <= ABANDONED_MAX && abandoned.iter().all(|a| a.set.len() <= IDS_MAX));

@@ -1,7 +1,7 @@
 //! Targets for runs (consecutive entries of one term), which nodes slice and pass on unchanged.
 
 use bytes::Bytes;
-use slimcluster_core::run::EntryRef;
+use slimcluster_core::log::run::EntryRef;
 use slimcluster_core::{Index, Run};
 
 use crate::allocations;

@@ -2,8 +2,8 @@
 //! library. These inputs pass the first checks, so the fuzzer reaches the code behind these checks immediately.
 
 use bytes::{BufMut, BytesMut};
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
 use slimcluster_core::machine::{MachineEntry, ReadableCommands, SessionEntry};
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 use slimcluster_core::wire::{LENGTH_BYTES, put_frame};
 use slimcluster_core::{Durability, Generation, NodeId, SessionId};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use slimcluster_core::storage::{KnownPeer, LogSummary, Recovered, Write};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::{KnownPeer, LogSummary, Recovered, Write};
 use slimcluster_core::{
     Block, Generation, GroupId, HardState, LogId, LogTime, MachineId, NodeId, Nonce, Run, RunHeader, RunKind,
     SessionId, Term, WallTime, WriteSeq,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use slimcluster::storage::OpenOptions;
 use slimcluster::{NodeId, Storage as _, Wal};
-use slimcluster_core::recovery::REFUSAL_FILE;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::recovery::REFUSAL_FILE;
 use slimcluster_wal::{StdDisk, WalError, inspect_usable};
 
 use super::host::nearest_existing;

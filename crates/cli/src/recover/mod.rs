@@ -22,7 +22,7 @@ use std::path::Path;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use slimcluster_core::NodeId;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
 use slimcluster_wal::FreshIds;
 use slimcluster_wal::files::{open_for_sync, remove_file, rename};
 use slimcluster_wal::fsync::sync_all;

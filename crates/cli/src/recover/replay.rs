@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 
 use slimcluster_core::coordination::Coordination;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::disk::{Backlog, Backlogs, Listing};
 use slimcluster_core::machine::{
     ApplyContext, BUILT_IN, Budget, CATALOG, CatalogMachine, Command, EncodedState, Host, Machine, MachineError,
     ReadableCommands, Typed, Waiting,
 };
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{Generation, GroupId, Index, LogId, NodeId};
 use slimcluster_wal::{Agreement, Disk, History, StateOnDisk};
 

@@ -36,9 +36,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::{Identity, Phase};
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::storage::{Identity, Phase};
 use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
 use slimcluster_pages::StoppedStore;
 use slimcluster_wal::{

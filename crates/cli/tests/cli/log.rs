@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use slimcluster_core::storage::Write;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::Write;
 use slimcluster_core::{
     GroupId, HardState, Index, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
 };

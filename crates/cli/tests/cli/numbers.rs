@@ -9,8 +9,8 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use slimcluster::{ApplyContext, MemoryNetwork, NodeId, Raft, Serialization, StateMachine, WallTime};
-use slimcluster_core::recovery::NUMBERS_END;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::recovery::NUMBERS_END;
 use slimcluster_sqlite::{self as sqlite, Database, Transaction};
 use slimcluster_wal::{FreshIds, Options, StdDisk, Wal, make_only_voter};
 

@@ -13,13 +13,13 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::message::{Claim, Hello, Input, Message, Output, Unheard};
 use super::options::BootstrapOptions;
 use super::waiting::silent_seeds_text;
-use crate::mutants::mutant;
-use crate::raft::{Configuration, ConfiguredNode, Standing};
-use crate::random::Random;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::sorted::{VecMap, VecSet};
-use crate::storage::{Abandoned, Identity, Phase};
-use crate::time::earliest;
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::base::sorted::{VecMap, VecSet};
+use crate::base::time::earliest;
+use crate::log::configuration::{Configuration, ConfiguredNode, Standing};
+use crate::log::storage::{Abandoned, Identity, Phase};
 use crate::{ClusterUuid, Durability, Instant, NodeId};
 
 /// The maximum number of given-up ids that a node remembers. All fit into one message. Only a cluster that never forms

@@ -5,8 +5,8 @@
 
 use std::net::SocketAddr;
 
-use crate::raft::Configuration;
-use crate::storage::{Abandoned, Identity};
+use crate::log::configuration::Configuration;
+use crate::log::storage::{Abandoned, Identity};
 use crate::swim::is_plain;
 use crate::{ClusterUuid, Durability, NodeId};
 

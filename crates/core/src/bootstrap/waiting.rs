@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 
 use super::bootstrap::Bootstrap;
 use super::message::Claim;
-use crate::raft::Configuration;
-use crate::storage::Phase;
+use crate::log::configuration::Configuration;
+use crate::log::storage::Phase;
 use crate::{ClusterUuid, NodeId};
 
 impl Bootstrap {

@@ -14,7 +14,7 @@ use super::limit::Limit;
 use super::rates::{Permits, permit_lifetime};
 use super::turns::Turns;
 use crate::Instant;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 /// Spends the permits that a process has, and decides how many it asks the cluster for.
 #[doc(alias = "rate limiter")]
@@ -191,8 +191,8 @@ mod tests {
     #[test]
     #[cfg(feature = "mutants")]
     fn the_mutant_spends_a_permit_that_has_lapsed() {
-        for (mutant, taken) in [(None, None), (Some(crate::mutants::Mutant::PermitsKept), Some(Ok(())))] {
-            let _planted = crate::mutants::plant(mutant);
+        for (mutant, taken) in [(None, None), (Some(crate::base::mutants::Mutant::PermitsKept), Some(Ok(())))] {
+            let _planted = crate::base::mutants::plant(mutant);
             for burst in [None, Some(2)] {
                 let mut allowance = allowance(80, SECOND, burst);
                 let two = Permits { count: 2, wait: Duration::ZERO };

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::holder::Holder;
 use super::presence::Owner;
 use super::state::Coordination;
+use crate::log::proposal::{CommandKind, Commands, Outcome, Refused};
 use crate::machine::{BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
-use crate::proposal::{CommandKind, Commands, Outcome, Refused};
 use crate::{Instant, MachineId};
 
 pub(crate) struct Client {

@@ -11,12 +11,12 @@ use bytes::Bytes;
 
 use super::command::{Command, Reply};
 use super::state::Coordination;
-use crate::format::LogFormat;
+use crate::log::format::LogFormat;
+use crate::log::storage;
 use crate::machine::{
     CODEC_MESSAGE_PACK, CodecError, EncodedState, Encoding, encode_message_pack, encode_message_pack_reply, open_state,
     read_plain_message_pack, write_message_pack,
 };
-use crate::storage;
 
 /// The table of serde functions. Each `u8` argument is the id of a codec.
 pub(super) const ENCODING: Encoding<Coordination> = Encoding {

@@ -26,10 +26,11 @@ use std::time::Duration;
 use super::command::{Command, LockRequest, Reply};
 use super::observer::OwnLocks;
 use super::presence::Owner;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
-use crate::time::earliest;
-use crate::{Index, Instant, timeouts};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
+use crate::base::time::earliest;
+use crate::base::timeouts;
+use crate::{Index, Instant};
 
 /// How long the application may take to give back its locks when the node stops.
 const RELEASE_WITHIN: Duration = Duration::from_secs(3);

@@ -4,12 +4,12 @@
 //! A revision is the index of a log entry plus an offset, the *base*. Each recovery raises the base above all revisions
 //! that may have been lost. There are two ways to compute it:
 //!
-//! * The usual base is that of [`crate::recovery`]. It has at most 14 digits: it stays below [`NUMBERS_END`].
+//! * The usual base is that of [`crate::log::recovery`]. It has at most 14 digits: it stays below [`NUMBERS_END`].
 //! * Release 0.1.2 derived a larger base, with 16 digits, from the time that a recovery writes into the cluster's uuid.
 //!   A cluster that already has such a base must keep that method, or its revisions would go back.
 
 use crate::ClusterUuid;
-use crate::recovery::NUMBERS_END;
+use crate::log::recovery::NUMBERS_END;
 
 /// A recovery adds this marker to the seconds in the uuid, to say that the revisions need a new base. A recovery by
 /// release 0.1.1 did not add it, so its base stays 0.

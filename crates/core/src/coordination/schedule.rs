@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::WallTime;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 /// A waiting schedule reads the clock this often, because the clock may be set.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);

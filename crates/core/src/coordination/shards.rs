@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::presence::Owner;
 use super::state::{Coordination, Held};
 use crate::Index;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 
 /// The most shards of one set. The limit is low because every process reads all shards of the set after each change.
 pub const SHARDS_MAX: u32 = 4_096;
@@ -201,7 +201,7 @@ impl Owners {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::random::Random;
+    use crate::base::random::Random;
     use crate::{Generation, NodeId};
 
     #[test]

@@ -26,9 +26,9 @@ use super::presence::{Owner, Presence, Presences, Waiter};
 use super::rates::Rates;
 use super::secrets::Hidden;
 use super::shards;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::machine::{ApplyContext, Encoding, StateMachine};
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
 use crate::{Index, LogTime};
 
 /// The most waiters in all queues together. With the longest names, they take about 60 MiB.

@@ -267,9 +267,9 @@ impl Process {
 #[test]
 #[cfg(feature = "mutants")]
 fn the_mutants_give_and_hold_what_has_ended() {
-    use crate::mutants::Mutant::{ExpiredWaiterServed, HeldUntilTheEnd, RenewalCountedFromCommit};
+    use crate::base::mutants::Mutant::{ExpiredWaiterServed, HeldUntilTheEnd, RenewalCountedFromCommit};
     for (mutant, until) in [(None, 3_950), (Some(RenewalCountedFromCommit), 4_950), (Some(HeldUntilTheEnd), 6_000)] {
-        let _planted = crate::mutants::plant(mutant);
+        let _planted = crate::base::mutants::plant(mutant);
         let mut log = Log::default();
         let mut process = Process::new(owner(1, 1), &log);
         process.holder.acquire(at(0), 1, lock("x"));
@@ -277,7 +277,7 @@ fn the_mutants_give_and_hold_what_has_ended() {
         assert_eq!(process.commit(at(1_000), &mut log), [granted]);
     }
     for (mutant, holders) in [(None, vec![]), (Some(ExpiredWaiterServed), vec![(2, 3)])] {
-        let _planted = crate::mutants::plant(mutant);
+        let _planted = crate::base::mutants::plant(mutant);
         // No deadline passes while a node lacks the state machine.
         let mut log = Log { passes_deadlines: false, ..Log::default() };
         log.acquire(owner(1, 1), 1, "x", 1, true);

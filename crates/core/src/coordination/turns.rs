@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::rates::{Booking, Permits};
 use crate::Instant;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 /// A caller that waits books a turn at most this far ahead. The turn is lost if the caller leaves.
 const BOOKED_AHEAD: Duration = Duration::from_secs(1);

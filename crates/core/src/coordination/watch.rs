@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use super::keys::{Keys, Position};
 use super::notifier::{Batch, Changed};
 use crate::Index;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 /// A page ends after this many keys or changes, or after this many bytes of values.
 const PAGE: usize = 512;
@@ -419,9 +419,9 @@ mod tests {
     #[cfg(feature = "mutants")]
     #[test]
     fn the_mutants_miss_something() {
-        let _planted = crate::mutants::plant(Some(crate::mutants::Mutant::QuietWatcherLeftBehind));
+        let _planted = crate::base::mutants::plant(Some(crate::base::mutants::Mutant::QuietWatcherLeftBehind));
         assert!(!a_quiet_watcher_is_not_left_behind());
-        let _planted = crate::mutants::plant(Some(crate::mutants::Mutant::RevisionSeenEarly));
+        let _planted = crate::base::mutants::plant(Some(crate::base::mutants::Mutant::RevisionSeenEarly));
         assert!(!a_revision_counts_once_all_its_changes_were_returned());
     }
 }

@@ -9,21 +9,22 @@ use super::commands::{FirstCommands, Origin, Proposals, ReceivedForwards, Regist
 use super::configuration::Changes;
 use super::incompatible_nodes::IncompatibleNodes;
 use super::leadership::{LeadershipTransfers, StepDownPolicy, Tenures};
+use super::monitor::Health;
 use super::questions::Reader;
 use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{DamageHealer, KeptSnapshots, SnapshotReceiver, SnapshotSender};
 use super::state::State;
+use crate::base::mutants::mutant;
 use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
-use crate::health::{Condition, Health};
+use crate::health::Condition;
 use crate::io::{Event, Output, RequestId, Role, Stage, Status};
+use crate::log::proposal::{Commands, Refused};
+use crate::log::storage::Baseline;
 use crate::machine::CODEC_FENCED;
-use crate::mutants::mutant;
-use crate::peers::message::Change;
-use crate::proposal::{Commands, Refused};
 use crate::raft::{self, LeaderInfo, Raft, ReadMark, RecoveredLog};
-use crate::storage::Baseline;
+use crate::wire::message::Change;
 use crate::{CommandId, GroupId, Index, Instant, NodeId, Run, RunHeader, RunKind, Term};
 
 /// One node's part in one Raft log. The group exists before its cluster has formed, so that requests can wait in it.

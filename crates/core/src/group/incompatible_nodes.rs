@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use super::state::State;
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecMap;
 use crate::health::{Problem, ProblemKind};
 use crate::machine::{Builds, MachineEntry};
-use crate::mutants::mutant;
-use crate::sorted::VecMap;
 use crate::{Instant, Run, RunHeader, RunKind};
 
 /// A new node has this time to attach a state machine. After twice as long, it would announce that it lacks it, and the

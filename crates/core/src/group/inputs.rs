@@ -8,14 +8,14 @@ use super::group::Group;
 use crate::context::Context;
 use crate::health::Causes;
 use crate::health::{Problem, ProblemKind};
+use crate::io::warnings::Subject;
+use crate::log::proposal::Refused;
+use crate::log::snapshots::Received;
+use crate::log::storage::{Baseline, Fetched, LatentDamage, StorageError};
 use crate::machine::{Applied, Waiting};
 use crate::peers::links::Sender;
-use crate::peers::message::{ChangeRefusal, ForwardResponse, PeerMessage};
-use crate::proposal::Refused;
 use crate::raft;
-use crate::snapshots::Received;
-use crate::storage::{Baseline, Fetched, LatentDamage, StorageError};
-use crate::warnings::Subject;
+use crate::wire::message::{ChangeRefusal, ForwardResponse, PeerMessage};
 use crate::{Index, Instant, LogId, NodeId, RunKind, WriteSeq};
 
 /// Messages and events of peers.

@@ -12,6 +12,7 @@
 //!
 //! Reading order: `state`, `group` (requests of the application), `inputs`, `turn`, `commands`, `reads`, `questions`,
 //! `snapshots`, `configuration`, `leadership`, `incompatible_nodes`, `readiness` (whether this node can work),
+//! `monitor` (its health),
 //! `shutdown`.
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
@@ -30,14 +31,14 @@
 //! The path begins and ends in the crate `slimcluster`, which also does all I/O on the way.
 //!
 //! 1. `replicated/encoding.rs` encodes the command. `driver/inbox.rs` adds it to the waiting batch
-//!    (`core/src/proposal.rs`). `driver/event_loop.rs` passes the batch through `node/node.rs` to `group/group.rs`.
+//!    (`core/src/log/proposal.rs`). `driver/event_loop.rs` passes the batch through `node/node.rs` to `group/group.rs`.
 //! 2. `commands/proposals.rs` numbers the commands within the session of this process. A retry keeps its number, so
 //!    each command is applied at most once. `commands/forwarding.rs` sends the batch to the leader through
 //!    `links/table.rs`, and on the leader passes it to Raft.
 //! 3. `raft/raft.rs` dispatches to the current role. `raft/leader.rs` appends commands that arrived together as one
 //!    *run*: consecutive entries in their final byte layout. The same bytes go to the sockets, to the log of every
 //!    node, and to `apply`. The leader requests its own write and the messages to its peers at the same time.
-//! 4. `log_threads/wal_thread.rs` writes and fsyncs the run when `core/src/write_queue.rs` says so. `net/links.rs`
+//! 4. `log_threads/wal_thread.rs` writes and fsyncs the run when `core/src/io/write_queue.rs` says so. `net/links.rs`
 //!    combines the frames for a peer into few socket writes. The disk and the peers may acknowledge in any order.
 //! 5. `raft/progress.rs` records which entries each peer has stored, and `raft/quorum.rs` finds those that a majority
 //!    has stored. Only entries of the leader's own term are committed by this count.
@@ -71,6 +72,7 @@ mod group;
 mod incompatible_nodes;
 mod inputs;
 mod leadership;
+pub(crate) mod monitor;
 mod questions;
 mod readiness;
 mod reads;

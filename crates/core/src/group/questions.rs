@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::Instant;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes_if};
 use crate::io::RequestId;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes_if};
 
 /// A question without an answer counts as lost after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(300);

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use super::state::State;
 use crate::context::{Activity, Context};
+use crate::io::options::ConsensusOptions;
 use crate::io::{MemberState, Refused, Role, Stage};
+use crate::log::configuration::{ConfiguredNode, Standing};
 use crate::machine::Waiting;
-use crate::options::ConsensusOptions;
 use crate::peers::releases::UPGRADE_REMEDY;
-use crate::raft::{self, ConfiguredNode, Raft, Standing};
+use crate::raft::{self, Raft};
 use crate::{Instant, NodeId};
 
 /// A node that has run for this time knows which members are alive. Instants count from the start of the node.

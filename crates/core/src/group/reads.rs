@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use super::questions::{Questions, Reader};
 use super::state::State;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::context::Context;
+use crate::io::outbox::Outbox;
 use crate::io::{Lane, Output, Refused, RequestId};
-use crate::mutants::mutant;
-use crate::outbox::Outbox;
-use crate::peers::message::{PeerMessage, Question};
 use crate::raft::{Raft, ReadId};
-use crate::situations::{Situation, sometimes};
+use crate::wire::message::{PeerMessage, Question};
 use crate::{Index, Instant, NodeId};
 
 /// The most reads that wait on this node. Further ones are refused as overloaded.

@@ -8,9 +8,9 @@ use super::group::Group;
 use crate::Instant;
 use crate::context::Context;
 use crate::io::Output;
-use crate::peers::message::Change;
-use crate::proposal::Refused;
+use crate::log::proposal::Refused;
 use crate::raft;
+use crate::wire::message::Change;
 
 /// The steps of a stop, in their order.
 impl Group {

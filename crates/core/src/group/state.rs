@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use super::monitor::Observation;
+use crate::base::mutants::mutant;
+use crate::base::timeouts::Timeouts;
 use crate::context::Context;
-use crate::format::LogFormat;
-use crate::health::Observation;
+use crate::log::format::LogFormat;
 use crate::machine::{Builds, REGISTERS_WITHIN, Waiting};
-use crate::mutants::mutant;
 use crate::raft::{self, LeaderInfo, Raft, Role};
-use crate::timeouts::Timeouts;
 use crate::{GroupId, Index, Instant, LogTime, NodeId};
 
 /// A request to the leader is repeated after this time without an answer.

@@ -11,16 +11,16 @@ use super::commands::{self, Origin};
 use super::configuration::Departure;
 use super::group::{Group, GroupEvent};
 use super::leadership::TransferStep;
+use crate::base::mutants::mutant;
+use crate::base::time::earliest;
 use crate::context::Context;
 use crate::health::{Cause, Problem};
+use crate::io::warnings::Subject;
 use crate::io::{Lane, Output};
-use crate::mutants::mutant;
-use crate::peers::message::{Change, ChangeRefusal, Forward, PeerMessage};
-use crate::proposal::{Outcome, Refused};
+use crate::log::proposal::{Outcome, Refused};
+use crate::log::storage::Write;
 use crate::raft::{self, LeaderInfo, Raft};
-use crate::storage::Write;
-use crate::time::earliest;
-use crate::warnings::Subject;
+use crate::wire::message::{Change, ChangeRefusal, Forward, PeerMessage};
 use crate::{Instant, LogTime, NodeId, Run, RunHeader, WallTime};
 
 /// Time.

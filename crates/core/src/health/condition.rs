@@ -123,7 +123,7 @@ impl Causes {
     /// The causes of a node that works, but slowly.
     pub(crate) const SLOW: Causes = Causes(Causes::DISTANT.0 | 1 << Cause::Slow as u32 | 1 << Cause::SlowDisk as u32);
 
-    pub(super) fn slow_by_distance(self) -> Causes {
+    pub(crate) fn slow_by_distance(self) -> Causes {
         if self.has(Cause::Slow) { Causes(self.0 & !(1 << Cause::Slow as u32) | Causes::DISTANT.0) } else { self }
     }
 
@@ -156,7 +156,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    pub(super) fn sound(is_leader: bool) -> Self {
+    pub(crate) fn sound(is_leader: bool) -> Self {
         Condition { causes: 0, is_leader }
     }
 
@@ -168,7 +168,7 @@ impl Condition {
         Causes(self.causes).has(cause)
     }
 
-    pub(super) fn causes_and(self, others: Causes) -> Causes {
+    pub(crate) fn causes_and(self, others: Causes) -> Causes {
         Causes(self.causes | others.0)
     }
 
@@ -207,7 +207,7 @@ impl Condition {
         self.rows().map(of_row).min().unwrap_or_default()
     }
 
-    pub(super) fn causes(self) -> impl Iterator<Item = Cause> {
+    pub(crate) fn causes(self) -> impl Iterator<Item = Cause> {
         self.rows().map(|row| row.cause)
     }
 

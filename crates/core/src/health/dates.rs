@@ -41,13 +41,13 @@ impl ClockOffset {
         self.0.abs_diff(before.0) > JUMP.as_micros() as u64
     }
 
-    pub(super) fn distance(self, other: ClockOffset) -> Duration {
+    pub(crate) fn distance(self, other: ClockOffset) -> Duration {
         Duration::from_micros(self.0.abs_diff(other.0))
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum DateAgreement {
+pub(crate) enum DateAgreement {
     #[default]
     Agree,
     Outvoted {
@@ -61,7 +61,7 @@ pub(super) enum DateAgreement {
 impl DateAgreement {
     /// The verdict that follows this one. `voters` are the clocks of the voters that state a date, also that of this
     /// node. The others abstain.
-    pub(super) fn judge(self, own: ClockOffset, voters: &mut [ClockOffset]) -> DateAgreement {
+    pub(crate) fn judge(self, own: ClockOffset, voters: &mut [ClockOffset]) -> DateAgreement {
         voters.sort_unstable();
         let (Some(earliest), Some(latest)) = (voters.first(), voters.last()) else { return DateAgreement::Agree };
         let has_majority = |clock: ClockOffset, tolerance: Duration| {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::{Index, Instant};
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Lag {
+pub(crate) struct Lag {
     /// The picked entry, and when it was picked.
     awaited: Option<(Index, Instant)>,
     is_behind: bool,
@@ -17,13 +17,13 @@ pub(super) struct Lag {
 
 impl Lag {
     /// For a node that has yet to show that it keeps up.
-    pub(super) fn behind() -> Self {
+    pub(crate) fn behind() -> Self {
         Lag { awaited: None, is_behind: true }
     }
 
     /// Takes a measurement: the node `has` reached one index, and the newest entry is `wanted`. It is behind once a
     /// picked entry has taken `timeout`.
-    pub(super) fn is_behind(&mut self, now: Instant, has: Index, wanted: Index, timeout: Duration) -> bool {
+    pub(crate) fn is_behind(&mut self, now: Instant, has: Index, wanted: Index, timeout: Duration) -> bool {
         let is_late = self.awaited.is_none_or(|(_, since)| now.since(since) >= timeout);
         if self.awaited.is_some_and(|(awaited, _)| has < awaited) {
             self.is_behind |= is_late;
@@ -41,7 +41,7 @@ impl Lag {
 /// Whether apply stands still on this node alone. A node that only applies more slowly than the others does not stand
 /// still.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct StallDetector {
+pub(crate) struct StallDetector {
     /// The applied entry, and since when another node has been further.
     overtaken: Option<(Index, Instant)>,
     /// How the furthest other node follows the log.
@@ -50,7 +50,7 @@ pub(super) struct StallDetector {
 
 impl StallDetector {
     /// `due` is the last entry that this node could apply, and `elsewhere` the last one that another node has applied.
-    pub(super) fn is_stalled(
+    pub(crate) fn is_stalled(
         &mut self,
         now: Instant,
         [applied, elsewhere, due]: [Index; 3],

@@ -5,42 +5,42 @@ use std::time::Duration;
 use super::condition::{Cause, Condition};
 use super::dates::DateAgreement;
 use crate::Instant;
-use crate::timeouts::Timeouts;
+use crate::base::timeouts::Timeouts;
 
 /// The default describes a sound follower.
 #[derive(Debug, Default)]
-pub(super) struct Measurements {
-    pub(super) is_leader: bool,
-    pub(super) is_stopping: bool,
+pub(crate) struct Measurements {
+    pub(crate) is_leader: bool,
+    pub(crate) is_stopping: bool,
     /// This node was asked to give up the leadership, before a drain or a stop.
-    pub(super) is_withdrawn: bool,
-    pub(super) is_full: bool,
+    pub(crate) is_withdrawn: bool,
+    pub(crate) is_full: bool,
     /// A state machine has failed, was not attached in time, or lacks disk space or its files.
-    pub(super) has_halted: bool,
+    pub(crate) has_halted: bool,
     /// An old file of the log or of a snapshot is corrupt.
-    pub(super) is_damaged: bool,
-    pub(super) dates: DateAgreement,
+    pub(crate) is_damaged: bool,
+    pub(crate) dates: DateAgreement,
     /// When this node last began a leadership transfer because it could not lead.
-    pub(super) stepped_down_at: Option<Instant>,
+    pub(crate) stepped_down_at: Option<Instant>,
     /// Since when the disk of this leader has lacked one committed entry.
-    pub(super) unwritten_since: Option<Instant>,
+    pub(crate) unwritten_since: Option<Instant>,
     /// The time of a write, as far as recent writes prove it.
-    pub(super) disk: Duration,
+    pub(crate) disk: Duration,
     /// The lasting result of the comparison with the other voters.
-    pub(super) is_slow: bool,
+    pub(crate) is_slow: bool,
     /// This node has not yet applied all that its leader had committed when they met.
-    pub(super) is_catching_up: bool,
+    pub(crate) is_catching_up: bool,
     /// The leader reports that the others commit without this node.
-    pub(super) is_left_out: bool,
+    pub(crate) is_left_out: bool,
     /// Committed entries wait for seconds until they are applied.
-    pub(super) applies_late: bool,
+    pub(crate) applies_late: bool,
     /// Apply has stood still for long, while another voter was further.
-    pub(super) is_apply_stalled: bool,
-    pub(super) is_loading_state: bool,
+    pub(crate) is_apply_stalled: bool,
+    pub(crate) is_loading_state: bool,
 }
 
 impl Measurements {
-    pub(super) fn condition(&self, now: Instant, timeouts: &Timeouts) -> Condition {
+    pub(crate) fn condition(&self, now: Instant, timeouts: &Timeouts) -> Condition {
         let is_stuck = self.unwritten_since.is_some_and(|since| now.since(since) >= timeouts.stuck_disk());
         let is_resting = self.stepped_down_at.is_some_and(|at| now.since(at) < COOLDOWN);
         let is_behind = self.is_catching_up || self.is_left_out;
@@ -74,8 +74,8 @@ const SLOW_DISK_TIMEOUTS: u32 = 3;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::timeouts::Delays;
     use crate::raft::Options;
-    use crate::timeouts::Delays;
 
     #[test]
     fn the_condition_follows_the_measurements() {

@@ -23,7 +23,7 @@
 //! missing links, its *findings*, in its answers to pings. The leader needs them to choose the voters.
 //!
 //! One question is left to the leader: how many more voters may fail? Only the leader sees whose acknowledgements
-//! arrive, so it judges that, and reports to the others (rule 49). `health/texts.rs` turns that report and the node's
+//! arrive, so it judges that, and reports to the others (rule 49). `monitor/texts.rs` turns that report and the node's
 //! own condition into health problems. `driver/publish.rs` puts them into the status, which the HTTP routes read, and
 //! `driver/problem_log.rs` logs a warning for those that persist.
 //!
@@ -43,30 +43,24 @@
 //!
 //! Health decides only waits and preferences (rule 58). Every voter still votes, and campaigns if no other one does.
 //!
-//! Reading order: `condition` (the table), `measurements` (the function), `monitor` (feeds it), `pace` and `slowness`
-//! (speed), `dates`, `voters` (the leader's report), `tolerance` (the losses that the voters survive), `problem` and
-//! `texts`. `gauge` and `lag` are the instruments.
+//! Reading order: `condition` (the table), `measurements` (the function), `slowness`, `dates`, `problem`. `gauge` and
+//! `lag` are the instruments. `group/monitor/mod.rs` feeds them from a running node.
 //!
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
 //! the options, the links to peers, and the queue of outputs.
 
-mod condition;
-mod dates;
-mod gauge;
-mod lag;
-mod measurements;
-mod monitor;
-mod pace;
-mod problem;
-mod slowness;
-mod texts;
-mod tolerance;
-mod voters;
+pub(crate) mod condition;
+pub(crate) mod dates;
+pub(crate) mod gauge;
+pub(crate) mod lag;
+pub(crate) mod measurements;
+pub(crate) mod problem;
+pub(crate) mod slowness;
 
 pub(crate) use condition::Leads;
 pub use condition::{Cause, Causes, Condition, SqlWrites};
 pub(crate) use dates::ClockOffset;
 pub(crate) use gauge::Gauge;
-pub(crate) use monitor::{Health, Observation};
+
 pub use problem::{Problem, ProblemKind};

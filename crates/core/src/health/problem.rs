@@ -4,9 +4,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::proposal::Refused;
+use crate::base::sorted::VecMap;
+use crate::log::proposal::Refused;
 use crate::raft::Raft;
-use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 /// A reason why a node cannot take a write, or why its cluster would not survive what it should.
@@ -101,7 +101,7 @@ impl RecentProblems {
         }
     }
 
-    pub(super) fn at(&mut self, now: Instant) -> impl Iterator<Item = Problem> {
+    pub(crate) fn at(&mut self, now: Instant) -> impl Iterator<Item = Problem> {
         self.0.retain(|_, (until, _)| now < *until);
         self.0.iter().map(|(kind, (_, text))| Problem::new(*kind, text))
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct SlownessDetector {
+pub(crate) struct SlownessDetector {
     is_slow: bool,
     /// Since when the figures have contradicted the verdict.
     contradicted_since: Option<Instant>,
@@ -28,7 +28,7 @@ pub(super) struct SlownessDetector {
 impl SlownessDetector {
     /// Returns the verdict. A write costs `own` on this node, and `others` on the quickest quorum without it. `timeout`
     /// is the longest election timeout.
-    pub(super) fn judge(&mut self, now: Instant, timeout: Duration, own: Duration, others: Option<Duration>) -> bool {
+    pub(crate) fn judge(&mut self, now: Instant, timeout: Duration, own: Duration, others: Option<Duration>) -> bool {
         let Some(others) = others else {
             // The others need this node, so it cannot leave any work to them.
             return self.decide(false);
@@ -69,4 +69,4 @@ const LASTS_TIMEOUTS: u32 = 8;
 /// A node that is not slow yet stops being suspected after this time below the upper limit.
 const SUSPICION_TIMEOUTS: u32 = 3;
 /// A slow moment counts against a node for at most this time.
-pub(super) const EVIDENCE_COUNTS_TIMEOUTS: u32 = 25;
+pub(crate) const EVIDENCE_COUNTS_TIMEOUTS: u32 = 25;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::CODEC_DISK;
 use super::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands};
-use crate::storage::Reply;
+use crate::log::storage::Reply;
 use crate::{LogId, MachineId};
 
 /// The name under which a node announces that it attaches every listed machine.

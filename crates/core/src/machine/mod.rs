@@ -13,7 +13,7 @@
 //! * The *version in force* of a machine is the lowest `StateMachine::VERSION` that a node has announced.
 //! * The *built-in machine* is the library's own state machine for locks and keys. Every node has it.
 //! * An *era* is the format version of the log, with the *recovery base*: an offset that keeps ids and fencing tokens
-//!   rising after a disaster recovery. See [`crate::format`] and [`crate::recovery`].
+//!   rising after a disaster recovery. See [`crate::log::format`] and [`crate::log::recovery`].
 //! * A *generation* counts the starts of a node's process.
 //! * Apply *halts* if it must not continue. The node reports the reason, and skips no entry.
 //!
@@ -30,7 +30,7 @@
 //!   deployment, a command that some node cannot read yet is refused. So is a command whose fence no longer holds.
 //! * *Session*: opens a session for one process start of one node, or closes a session.
 //! * *Machine*: says which commands of a state machine a node can read. The first such entry gives the machine its id.
-//!   Such an entry also converts a log of release 0.1.0, as [`crate::format`] describes. The leader writes one for a
+//!   Such an entry also converts a log of release 0.1.0, as [`crate::log::format`] describes. The leader writes one for a
 //!   node that must not hold up the others; see [`Builds`].
 //! * *Noop*, *Configuration*: nothing to apply.
 //!
@@ -52,77 +52,58 @@
 //! Deliberately absent: a clock (log time comes with the entry), retries (a command that fails halts apply), and a
 //! query type (readers borrow the state).
 //!
-//! Reading order: `state_machine`, `typed`, `host`, `session`, `to_apply`, `fenced` (commands submitted through a
-//! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/incompatible_nodes.rs`),
-//! `sample`, `comparison` and `reproduction`. The bytes are in `encoding`, `codec` and `reply`, which `decode_monitor`
-//! and `scan` check. `nesting` and `guarded_state` keep those checks within the stack and the memory.
+//! | Folder | Subject |
+//! |---|---|
+//! | `typed` | A user's state machine, behind a lock and a trait without its types |
+//! | `host` | Applies the log, deduplicates commands, and writes snapshots |
+//! | `builds` | Which node can read which commands, during a deployment |
+//! | `encoding` | The bytes of commands, replies and states |
+//! | `checks` | Whether a state loads, and is the same on all nodes |
+//! | `disk` | Machines that keep their state in files |
 //!
 //! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
 //! counts a rare situation for the simulator.
 
-mod admission;
 mod builds;
 mod catalog;
-mod codec;
-mod comparison;
-mod decode_monitor;
+mod checks;
 pub mod disk;
 mod encoding;
-mod entry;
-mod fenced;
-mod guarded_state;
 mod host;
-mod journal;
-mod lock;
-mod nesting;
-mod outcome;
-mod readable;
-mod replicated;
-mod reply;
-mod reproduction;
-mod sample;
-mod scan;
-mod session;
-mod slice;
-mod snapshot;
-mod state_machine;
-mod to_apply;
 mod typed;
-mod usage;
-mod versions;
 
 #[cfg(test)]
 mod tests;
 
-pub use builds::{Builds, LIBRARY};
+pub use builds::builds::{Builds, LIBRARY};
+pub use builds::entry::{EntryError, MachineEntry, SessionEntry};
+pub use builds::format_needed::format_raised_by;
+pub use builds::readable::ReadableCommands;
+pub use builds::versions::Versions;
 pub use catalog::{CATALOG, CatalogCommand, CatalogMachine, CatalogReply, LISTED_MAX};
-pub use codec::{
+pub use checks::comparison::{Difference, StateComparison, Verdict};
+pub use checks::reproduction::Doubts;
+pub use checks::sample::{NewSample, Sample, Sampled};
+pub use encoding::codec::{
     CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack,
     check_command,
 };
-pub(crate) use codec::{encode_message_pack, read_plain_message_pack, write_message_pack};
-pub use comparison::{Difference, StateComparison, Verdict};
-pub use encoding::Encoding;
-pub(crate) use encoding::open_state;
-pub use entry::{EntryError, MachineEntry, SessionEntry};
-pub use fenced::{CODEC_FENCED, Fences, fenced_prefix};
-pub(crate) use fenced::{is_refusal, unwrap as unwrap_fenced};
-pub use host::Host;
-pub use journal::{Journal, Missed, Place, StateEvent, event_name};
-pub use lock::is_within_apply;
-pub use nesting::declare_stack;
-pub use outcome::{Applied, CommandOutcome, CommandStatus, Unblocked, Waiting};
-pub use readable::ReadableCommands;
-pub(crate) use readable::is_engine_free;
-pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
-pub(crate) use reply::encode_message_pack_reply;
-pub use reply::{decode_reply, encode_reply, failure_of_reply, reply_or_failure};
-pub use reproduction::Doubts;
-pub use sample::{NewSample, Sample, Sampled};
-pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
-pub use slice::Budget;
-pub use snapshot::{EncodedState, NewSnapshot, ReadBack, Written, last_commands_on_disk, version_of_snapshot};
-pub use state_machine::{ApplyContext, StateMachine};
-pub use to_apply::ToApply;
-pub use typed::{Command, Machine, MachineError, Typed};
-pub use versions::Versions;
+pub(crate) use encoding::codec::{encode_message_pack, read_plain_message_pack, write_message_pack};
+pub use encoding::encoding::Encoding;
+pub(crate) use encoding::encoding::open_state;
+pub use encoding::nesting::declare_stack;
+pub(crate) use encoding::reply::encode_message_pack_reply;
+pub use encoding::reply::{decode_reply, encode_reply, failure_of_reply, reply_or_failure};
+pub use host::host::Host;
+pub use host::outcome::{Applied, CommandOutcome, CommandStatus, Unblocked, Waiting};
+pub use host::replicated::{BUILT_IN, REGISTERS_WITHIN};
+pub use host::session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
+pub use host::slice::Budget;
+pub use host::snapshot::{EncodedState, NewSnapshot, ReadBack, Written, last_commands_on_disk, version_of_snapshot};
+pub use typed::fenced::{CODEC_FENCED, Fences, fenced_prefix};
+pub(crate) use typed::fenced::{is_refusal, unwrap as unwrap_fenced};
+pub use typed::journal::{Journal, Missed, Place, StateEvent, event_name};
+pub use typed::lock::is_within_apply;
+pub use typed::state_machine::{ApplyContext, StateMachine};
+pub use typed::to_apply::ToApply;
+pub use typed::typed::{Command, Machine, MachineError, Typed};

@@ -9,10 +9,10 @@ use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::raft::{Configuration, ConfiguredNode, Standing};
-use crate::random::Random;
-use crate::snapshots::{MemorySnapshots, PieceWriter, Received, SnapshotStore as _};
-use crate::storage::Baseline;
+use crate::base::random::Random;
+use crate::log::configuration::{Configuration, ConfiguredNode, Standing};
+use crate::log::snapshots::{MemorySnapshots, PieceWriter, Received, SnapshotStore as _};
+use crate::log::storage::Baseline;
 use crate::{
     Block, CommandId, Durability, Generation, GroupId, Index, LogId, LogTime, MachineId, NodeId, Run, RunHeader,
     RunKind, SessionId, Term, WallTime,
@@ -228,11 +228,11 @@ fn a_command_applies_once_and_its_copies_get_the_first_reply() {
 
 #[test]
 fn the_outcomes_in_a_snapshot_keep_their_order_if_a_command_was_refused() {
-    let mut sessions = session::Sessions::default();
+    let mut sessions = host::session::Sessions::default();
     let id = sessions.open(SessionId(2), OWNER, Generation(1)).unwrap();
     let session = sessions.get_mut(id).unwrap();
     session.refuse(1, 1);
-    session.record(2, 1, Index(4), crate::storage::Reply::from(&[1]));
+    session.record(2, 1, Index(4), crate::log::storage::Reply::from(&[1]));
     let numbers: Vec<u64> = sessions.outcomes(id, Index(4)).unwrap().iter().map(|(id, ..)| id.number).collect();
     assert_eq!(numbers, [1, 2]);
 }
@@ -815,14 +815,14 @@ const GOLDEN: &str = concat!(
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_apply_copies() {
-    use crate::mutants::Mutant::{NumbersForgottenEarly, SessionDedupSkipped};
+    use crate::base::mutants::Mutant::{NumbersForgottenEarly, SessionDedupSkipped};
     let mut log = Log::new();
     let machine = log.name("ledger");
     let own = log.open(OWNER, 1);
     log.commands(machine, &[(own, 1, 1), (own, 2, 1), (own, 1, 1)]);
     for (mutant, applied) in [(None, 2), (Some(SessionDedupSkipped), 3), (Some(NumbersForgottenEarly), 3)] {
         let ledger = Typed::new();
-        let _planted = crate::mutants::plant(mutant);
+        let _planted = crate::base::mutants::plant(mutant);
         host(&log.runs, &ledger).step(ALL);
         assert_eq!(applied_ids(&ledger).len(), applied, "{mutant:?}");
     }

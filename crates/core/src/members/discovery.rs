@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use crate::Instant;
+use crate::base::random::Random;
+use crate::base::time::earliest;
 use crate::io::Output;
-use crate::options::{Membership, NodeOptions};
-use crate::random::Random;
-use crate::storage::Identity;
-use crate::time::earliest;
+use crate::io::options::{Membership, NodeOptions};
+use crate::log::storage::Identity;
 use crate::wire::{Announcement, cluster_tag, encode_announcement};
 
 /// A new node announces itself often, so that it is found quickly. Later, announcements only help newer nodes.

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use crate::base::sorted::VecMap;
 use crate::io::{Event, Member, MemberState};
-use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 const PERIOD: Duration = Duration::from_secs(60);

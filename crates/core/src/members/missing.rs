@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::sorted::VecMap;
+use crate::base::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 /// The pause before each ping. SWIM usually finds a new or returning peer by itself within this time.

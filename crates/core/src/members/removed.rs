@@ -4,9 +4,9 @@
 //! dead or restarting until it is forgotten. Therefore each node compares such members with the configuration in its
 //! own log, and reports the removed ones as `Left`.
 
+use crate::base::sorted::VecMap;
 use crate::io::{Event, Member, MemberState};
 use crate::raft::Raft;
-use crate::sorted::VecMap;
 use crate::{Generation, LogId, NodeId};
 
 #[derive(Debug, Default)]

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use crate::base::sorted::{VecMap, VecSet};
 use crate::io::{Event, Member, MemberState};
-use crate::peers::message::Hello;
-use crate::sorted::{VecMap, VecSet};
+use crate::wire::message::Hello;
 use crate::{Instant, NodeId};
 
 /// A suspected member without a link is declared dead after this time.

@@ -6,14 +6,15 @@
 
 use super::node::Node;
 use super::other_clusters::ClusterEnd;
+use crate::base::situations::{Situation, sometimes};
 use crate::bootstrap::{self, Bootstrap};
 use crate::group::GroupEvent;
+use crate::io::warnings::Subject;
 use crate::io::{Event, Lane, Output};
-use crate::peers::message::{Hello, PeerMessage};
-use crate::raft::{Configuration, RecoveredLog};
-use crate::situations::{Situation, sometimes};
-use crate::storage::{Identity, Phase};
-use crate::warnings::Subject;
+use crate::log::configuration::Configuration;
+use crate::log::storage::{Identity, Phase};
+use crate::raft::RecoveredLog;
+use crate::wire::message::{Hello, PeerMessage};
 use crate::{ClusterUuid, HardState, NodeId, Nonce, Term, WriteSeq, swim};
 
 /// Bootstrap, and the life of the group.

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use crate::base::sorted::VecSet;
 use crate::context::Context;
 use crate::group::Group;
 use crate::io::{Member, MemberState, Output};
+use crate::log::storage::KnownPeer;
 use crate::peers::generations::Generations;
 use crate::peers::topics::Topics;
-use crate::sorted::VecSet;
-use crate::storage::KnownPeer;
 use crate::{NodeId, Nonce};
 
 /// The most peers that are saved on disk. The same limit holds for links to peers outside the configuration.

@@ -11,13 +11,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::other_clusters::ClusterEnd;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
+use crate::base::sorted::VecMap;
 use crate::context::Context;
 use crate::group::Group;
 use crate::io::{Member, MemberState, Output};
-use crate::mutants::mutant;
-use crate::raft::ConfiguredNode;
-use crate::situations::{Situation, sometimes};
-use crate::sorted::VecMap;
+use crate::log::configuration::ConfiguredNode;
 use crate::{Instant, NodeId};
 
 /// A node first waits this long for a leader. Its configuration may be old, and a voter that has left may still run.

@@ -55,7 +55,7 @@
 //! * **An old copy of a data directory.** `peers/generations.rs` detects it in the greeting of a link, and the outdated
 //!   process takes a new node id.
 //! * **A lost majority.** `wal/src/force_new_cluster.rs` makes one store the only voter, for `slimcluster recover` and
-//!   `restore`. `core/src/recovery.rs` keeps ids and fencing tokens from repeating afterwards.
+//!   `restore`. `core/src/log/recovery.rs` keeps ids and fencing tokens from repeating afterwards.
 //! * **Two clusters with one cluster id.** `node/other_clusters.rs` decides what a node does when it meets the other
 //!   cluster. `swim/foreigners.rs` keeps the two member lists apart.
 //! * **A restore beside the original cluster.** `node/restore_check.rs` stops the restored node instead of that
@@ -83,4 +83,4 @@ mod turn;
 
 pub use node::Node;
 
-pub use crate::options::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};
+pub use crate::io::options::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};

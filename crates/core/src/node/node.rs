@@ -12,19 +12,19 @@ use super::repair::StoreRepair;
 use super::restore_check::RestoreCheck;
 use super::silent_seeds::SilentSeeds;
 use super::stopping::Stopping;
+use crate::base::random::Random;
 use crate::bootstrap;
 use crate::context::Context;
 use crate::group::Group;
 use crate::health::Condition;
+use crate::io::options::{ConsensusOptions, NodeOptions};
 use crate::io::{Change, Input, Lane, Member, Output, Stage, Status};
+use crate::log::storage::{Baseline, Identity, KnownPeer, Phase, Recovered};
 use crate::members::Discovery;
-use crate::options::{ConsensusOptions, NodeOptions};
 use crate::peers::generations::Generations;
 use crate::peers::links::{Contact, WINDOW_BYTES};
 use crate::peers::topics::Topics;
 use crate::raft::{Raft, ReadMark, RecoveredLog};
-use crate::random::Random;
-use crate::storage::{Baseline, Identity, KnownPeer, Phase, Recovered};
 use crate::{GroupId, Instant, NodeId, WallTime, swim};
 
 /// One node: its links, its members, its bootstrap, and its part in a Raft group.

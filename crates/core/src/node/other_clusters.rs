@@ -8,14 +8,14 @@
 
 use std::net::SocketAddr;
 
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::bootstrap;
 use crate::context::Context;
 use crate::group::Group;
 use crate::health::{Problem, ProblemKind};
-use crate::mutants::mutant;
-use crate::peers::message::Hello;
-use crate::situations::{Situation, sometimes};
-use crate::storage::Phase;
+use crate::log::storage::Phase;
+use crate::wire::message::Hello;
 use crate::{ClusterUuid, Instant, NodeId, swim};
 
 /// A new node waits this long for its seeds, before it joins a cluster that has found it. A DNS lookup may take 5 s.

@@ -13,15 +13,15 @@ use bytes::Bytes;
 use super::contacts;
 use super::node::Node;
 use super::other_clusters;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::bootstrap::Bootstrap;
+use crate::io::warnings::Subject;
 use crate::io::{Event, LinkId, Meta, Output};
 use crate::members::equal_names;
-use crate::mutants::mutant;
 use crate::peers::links::{Contact, LinkEvent, Links, Sender};
-use crate::peers::message::{Hello, PeerMessage};
 use crate::peers::topics::Topics;
-use crate::situations::{Situation, sometimes};
-use crate::warnings::Subject;
+use crate::wire::message::{Hello, PeerMessage};
 use crate::{ClusterUuid, swim};
 
 /// Links and peers.

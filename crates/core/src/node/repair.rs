@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use crate::NodeId;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::context::Context;
+use crate::io::outbox::Outbox;
 use crate::io::{Event, Output};
-use crate::mutants::mutant;
-use crate::outbox::Outbox;
+use crate::log::storage::Damaged;
 use crate::raft::Raft;
-use crate::situations::{Situation, sometimes};
-use crate::storage::Damaged;
 
 #[derive(Debug, Default)]
 pub(super) struct StoreRepair {

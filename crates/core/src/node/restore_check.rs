@@ -10,15 +10,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::base::sorted::VecMap;
 use crate::bootstrap::{self, Claim};
 use crate::context::Context;
 use crate::io::Lane;
-use crate::options::ConsensusOptions;
-use crate::peers::message::{Hello, PeerMessage};
+use crate::io::options::ConsensusOptions;
+use crate::log::recovery;
+use crate::log::recovery::REFUSAL_FILE;
 use crate::raft::RecoveredLog;
-use crate::recovery::REFUSAL_FILE;
-use crate::sorted::VecMap;
-use crate::{ClusterUuid, Instant, NodeId, recovery};
+use crate::wire::message::{Hello, PeerMessage};
+use crate::{ClusterUuid, Instant, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 /// A seed has this time to answer, and a cluster without a leader to elect one. Slow settings lengthen both.

@@ -8,10 +8,10 @@
 use std::net::SocketAddr;
 
 use super::other_clusters::{SEEDS_ANSWER_BY, is_new};
+use crate::base::mutants::mutant;
 use crate::bootstrap::{self, Unheard};
 use crate::context::Context;
 use crate::io::MemberState;
-use crate::mutants::mutant;
 use crate::peers::links::ADDRESSES_MAX;
 
 #[derive(Debug, Default)]

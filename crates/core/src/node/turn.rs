@@ -7,9 +7,9 @@ use super::node::{Lifecycle, Node};
 use super::other_clusters;
 use super::restore_check::RestoreCheck;
 use crate::Instant;
+use crate::base::time::earliest;
 use crate::bootstrap::Bootstrap;
 use crate::io::Output;
-use crate::time::earliest;
 
 /// The end of a turn.
 impl Node {

@@ -14,13 +14,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::message::{Findings, Pace};
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
+use crate::base::sorted::{VecMap, VecSet};
+use crate::base::timeouts;
 use crate::health::{ClockOffset, Gauge};
 use crate::io::LinkHealth;
-use crate::mutants::mutant;
-use crate::random::Random;
-use crate::sorted::{VecMap, VecSet};
-use crate::{Instant, NodeId, WallTime, timeouts};
+use crate::wire::message::{Findings, Pace};
+use crate::{Instant, NodeId, WallTime};
 
 /// Links that no commit needs get an echo only in one of this many rounds.
 const ROUNDS_PER_RARE_ECHO: u64 = 8;

@@ -7,11 +7,11 @@
 //! takes a new id, and joins as a new member. It keeps its log, which is only old.
 
 use super::links::Sender;
-use super::message::Hello;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecMap;
+use crate::log::storage::KnownPeer;
 use crate::raft::Raft;
-use crate::sorted::VecMap;
-use crate::storage::KnownPeer;
+use crate::wire::message::Hello;
 use crate::{ClusterUuid, Generation, NodeId, Nonce};
 
 /// At this number of peers, only those of the configuration are kept.

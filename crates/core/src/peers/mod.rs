@@ -7,7 +7,7 @@
 //! The *configuration* is the list of voters and learners. A *generation* counts the starts of a node, and a *nonce* is
 //! the random id of one process. A *lane* is one of the three send queues of a link.
 //!
-//! Reading order: [`message`] (what nodes say), `links` (dials, greetings, frames), `echoes` (round trips and silent
+//! Reading order:  `links` (dials, greetings, frames), `echoes` (round trips and silent
 //! links), `generations` (processes on old copies of a data directory), `releases` (peers of older releases),
 //! [`topics`] (messages of the application).
 //!
@@ -17,6 +17,6 @@
 pub(crate) mod echoes;
 pub(crate) mod generations;
 pub(crate) mod links;
-pub mod message;
+
 pub(crate) mod releases;
 pub mod topics;

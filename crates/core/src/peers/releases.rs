@@ -3,9 +3,9 @@
 //! A peer is refused only once both nodes name the same cluster. Until then, they exchange the messages of the
 //! bootstrap. So an empty node, old or new, learns that the cluster exists, and founds no second one.
 
-use super::message::{Hello, PROTOCOL_MIN};
 use crate::NodeId;
-use crate::sorted::VecSet;
+use crate::base::sorted::VecSet;
+use crate::wire::message::{Hello, PROTOCOL_MIN};
 
 /// At this number of peers, all are forgotten. That only delays a hint in the status.
 const PEERS_MAX: usize = 1_024;

@@ -14,80 +14,26 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::links::Links;
-pub use super::message::{BYTES_MAX, OVERHEAD_BYTES, Unanswered};
-use super::message::{Kind, Piece};
+use crate::base::mutants::mutant;
+use crate::base::sorted::{VecMap, VecSet};
+use crate::io::topics::{Input, Output};
 use crate::io::{Member, MemberState, RequestId};
-use crate::mutants::mutant;
-use crate::sorted::{VecMap, VecSet};
+use crate::wire::message::{BYTES_MAX, OVERHEAD_BYTES, PIECE_BYTES_MAX, Unanswered};
+use crate::wire::message::{Kind, Piece};
 use crate::{Generation, Instant, NodeId};
 
-pub const TOPIC_BYTES_MAX: usize = 64;
 /// Every member dials every other one, so larger clusters cannot use messages.
 pub const MEMBERS_MAX: usize = 500;
 /// The most bytes that wait for one peer. The queues of all peers share the bytes of a broadcast.
 pub const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// A piece fits into one frame, with its head in any encoding.
-pub const PIECE_BYTES_MAX: usize = 32 << 10;
 /// The most bytes of unfinished messages of all peers together.
 const UNFINISHED_BYTES_MAX: usize = 64 << 20;
 /// The most requests that wait for the answers of one peer.
 const REQUESTS_MAX: usize = 4_096;
-
-/// The host checks the limits of topics and bytes.
-#[derive(Clone, Debug)]
-pub enum Input {
-    Broadcast {
-        topic: String,
-        bytes: Bytes,
-    },
-    Send {
-        to: NodeId,
-        topic: String,
-        bytes: Bytes,
-    },
-    /// Answered by [`Output::Answered`].
-    Request {
-        request: RequestId,
-        to: NodeId,
-        topic: String,
-        bytes: Bytes,
-        timeout: Duration,
-    },
-    /// Answers [`Output::Asked`].
-    Answer {
-        to: NodeId,
-        number: u64,
-        answer: Result<Bytes, Unanswered>,
-    },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    Heard {
-        from: NodeId,
-        topic: String,
-        bytes: Bytes,
-    },
-    /// Messages of any topic may have been lost.
-    Missed {
-        from: NodeId,
-    },
-    Asked {
-        from: NodeId,
-        number: u64,
-        topic: String,
-        bytes: Bytes,
-    },
-    Answered {
-        request: RequestId,
-        answer: Result<Bytes, Unanswered>,
-    },
-}
 
 #[derive(Clone, Debug)]
 struct Message {

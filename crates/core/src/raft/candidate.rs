@@ -8,13 +8,13 @@
 
 use super::io::{DropReason, Fatal};
 use super::message::{Message, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse};
-use super::quorum;
 use super::raft::Transition;
 use super::state::State;
 use crate::NodeId;
-use crate::mutants::mutant;
-use crate::sorted::VecSet;
-use crate::types::COUNTER_MAX;
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecSet;
+use crate::base::types::COUNTER_MAX;
+use crate::log::quorum;
 
 pub(super) struct Candidate {
     phase: Phase,

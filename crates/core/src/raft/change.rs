@@ -4,13 +4,13 @@
 //! configuration, which needs a majority of the old voters and one of the new voters. When this entry is committed, the
 //! present leader appends the new configuration. So two majorities that do not overlap never decide at the same time.
 
-use super::configuration::Configuration;
 use super::io::{ChangeError, Fatal, PeerState};
 use super::leader::Leader;
 use super::progress::Progress;
 use super::state::State;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::log::configuration::Configuration;
 use crate::{NodeId, Run, RunHeader, RunKind};
 
 impl Leader {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::situations::{Situation, sometimes};
+use crate::base::situations::{Situation, sometimes};
 use crate::{Index, Instant};
 
 /// A command that comes this soon after a commit is probably followed by another one.

@@ -11,8 +11,8 @@ use super::io::{DropReason, Fatal};
 use super::message::{AppendEntries, Message, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, Resign};
 use super::raft::Transition;
 use super::state::State;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
 use crate::{LogId, NodeId, Run};
 
 pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: AppendEntries) -> Result<Transition, Fatal> {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::message::{Fitness, Message};
-use crate::storage::{Baseline, Fetched, LogSummary};
+use crate::log::storage::{Baseline, Fetched, LogSummary};
 use crate::{HardState, Index, Instant, LogId, NodeId, Run, RunKind, Term, WriteSeq};
 
 /// The recovered state of a group. All of it is durable.

@@ -41,6 +41,7 @@ use bytes::Bytes;
 use super::commit_notifier::CommitNotifier;
 use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
 use super::leadership_transfer::LeadershipTransfer;
+use super::lease;
 use super::log::{Lookup, take_within_bytes};
 use super::message::{AppendEntries, AppendEntriesResponse, Message};
 use super::progress::{Allowance, Progress};
@@ -49,10 +50,10 @@ use super::read::{ReadMark, Reads};
 use super::staged::StagedRun;
 use super::state::State;
 use super::tenure_length::TenureLength;
-use super::{lease, quorum};
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::sorted::VecMap;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::base::sorted::VecMap;
+use crate::log::quorum;
 use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind, Term};
 
 pub(super) struct Leader {

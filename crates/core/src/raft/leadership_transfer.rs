@@ -16,8 +16,8 @@ use super::progress::Progress;
 use super::raft::Transition;
 use super::read::ReadMark;
 use super::state::State;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::{Instant, NodeId};
 
 #[derive(Clone, Copy, Debug)]

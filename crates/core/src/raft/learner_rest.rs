@@ -8,7 +8,7 @@
 //! timeout needs a special case. The assumption may be wrong, so a learner must answer a fresh heartbeat before it is
 //! promoted to a voter.
 
-use crate::timeouts::{LEARNER_REST, Timeouts};
+use crate::base::timeouts::{LEARNER_REST, Timeouts};
 use crate::{Index, Instant};
 
 /// Whether one peer is resting, as its leader sees it.

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use super::leader::Leader;
-use super::quorum;
 use super::state::State;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
+use crate::log::quorum;
 use crate::{Index, Instant, NodeId};
 
 const MILLION: u32 = 1_000_000;

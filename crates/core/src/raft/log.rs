@@ -8,10 +8,10 @@
 
 use std::collections::VecDeque;
 
-use super::configuration::Configuration;
 use super::io::Fatal;
-use crate::mutants::mutant;
-use crate::storage::{Baseline, LogSummary};
+use crate::base::mutants::mutant;
+use crate::log::configuration::Configuration;
+use crate::log::storage::{Baseline, LogSummary};
 use crate::{Index, LogId, LogTime, Run, Term};
 
 const INCONSISTENT_REMEDY: &str =
@@ -271,8 +271,8 @@ pub(super) fn take_within_bytes(wanted: impl IntoIterator<Item = Run>, bytes_max
 mod tests {
     use bytes::Bytes;
 
-    use super::super::configuration::{ConfiguredNode, Standing};
     use super::*;
+    use crate::log::configuration::{ConfiguredNode, Standing};
     use crate::{Block, Durability, GroupId, MachineId, NodeId, RunHeader, RunKind, SessionId, WallTime};
 
     fn run(log: &Log, term: u64, first: u64, count: u32) -> Run {

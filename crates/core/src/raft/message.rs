@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::configuration::Configuration;
-use crate::types::COUNTER_MAX;
+use crate::base::types::COUNTER_MAX;
+use crate::log::configuration::Configuration;
 use crate::{GroupId, Index, LogId, Run, RunKind, Term};
 
 /// A message between two nodes of one group. The frame around it names the group.

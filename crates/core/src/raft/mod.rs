@@ -15,7 +15,7 @@
 //! | AppendEntries RPC, RequestVote RPC: receiver | `follower` |
 //! | Rules for Servers: all | `raft` (adopts higher terms), `state` (applies entries) |
 //! | Rules for Servers: followers, candidates, leaders | `follower`, `candidate`, `leader` |
-//! | Thesis, chapter 4: changes of the configuration | `configuration`, `change` |
+//! | Thesis, chapter 4: changes of the configuration | `log/configuration.rs`, `change` |
 //! | Thesis 3.10: transfer of leadership | `leadership_transfer` |
 //! | Thesis 6.4: reads | `read`, `lease` |
 //! | Figure 3, as far as one node can check it alone | `invariants` |
@@ -78,7 +78,6 @@ mod io;
 mod message;
 
 mod commit_notifier;
-mod configuration;
 
 #[expect(clippy::module_inception, reason = "the chapter and its main type share the name of the protocol")]
 mod raft;
@@ -105,13 +104,10 @@ mod watermark;
 mod learner_rest;
 mod staged;
 
-mod quorum;
-
 mod read;
 
 mod invariants;
 
-pub use configuration::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
 pub use invariants::{Observed, check_state, check_step};
 pub use io::{
     ChangeError, DropReason, Fatal, Input, LeaderInfo, Leadership, Output, PeerState, ProposeError, ReadError, ReadId,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::timeouts::{Delays, Timeouts};
+use crate::base::timeouts::{Delays, Timeouts};
 
 /// Every node of a cluster should use the same options.
 #[derive(Clone, Debug, PartialEq, Eq)]

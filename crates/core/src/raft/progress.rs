@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::learner_rest::LearnerRest;
 use super::message::Fitness;
 use super::options::Options;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::{Index, Instant};
 
 // Invariant: match_index < next_index. The window has, in order, the entries between these two indices.

@@ -9,7 +9,6 @@
 use bytes::Bytes;
 
 use super::candidate::Candidate;
-use super::configuration::Configuration;
 use super::follower;
 use super::invariants::{Observed, check_state, check_step};
 use super::io::{
@@ -21,11 +20,12 @@ use super::message::{AppendEntriesResponse, Fitness, Message};
 use super::options::Options;
 use super::read::ReadMark;
 use super::state::State;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::sorted::VecMap;
-use crate::storage::Baseline;
-use crate::timeouts::{Delays, Timeouts};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::base::sorted::VecMap;
+use crate::base::timeouts::{Delays, Timeouts};
+use crate::log::configuration::Configuration;
+use crate::log::storage::Baseline;
 use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Term, WallTime};
 
 /// One node's part in one Raft group.

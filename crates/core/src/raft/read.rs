@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use super::io::ReadId;
 use super::leader::Leader;
-use super::quorum;
 use super::state::State;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
+use crate::log::quorum;
 use crate::{Index, Instant, NodeId, Term};
 
 /// A round goes to all peers this long after its responses were expected. So a failed peer delays reads only once.

@@ -1,7 +1,7 @@
 //! Joins the commands that the leader accepts between two polls into one run: consecutive entries of one term. No timer
 //! delays them.
 
-use crate::run::JOINED_BYTES_MAX;
+use crate::log::run::JOINED_BYTES_MAX;
 use crate::{Run, RunHeader, RunKind};
 
 /// A run under construction. The ids of its entries are fixed, but their bytes are joined only at the append.

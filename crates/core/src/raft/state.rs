@@ -16,12 +16,12 @@ use super::log::{Log, Lookup};
 use super::message::{AppendEntriesResponse, Conflict, Fitness, Message};
 use super::options::Options;
 use super::watermark::Watermark;
-use crate::mutants::mutant;
-use crate::random::Random;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::sorted::VecMap;
-use crate::storage::Baseline;
-use crate::timeouts::{LEARNER_REST, Timeouts};
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::base::sorted::VecMap;
+use crate::base::timeouts::{LEARNER_REST, Timeouts};
+use crate::log::storage::Baseline;
 use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTime, WriteSeq};
 
 /// The most messages that wait for the hard state. More are dropped, so that a stalled disk cannot fill the memory.

@@ -44,8 +44,8 @@ impl TenureLength {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::timeouts::{Delays, Timeouts};
     use crate::raft::Options;
-    use crate::timeouts::{Delays, Timeouts};
 
     #[test]
     fn a_greater_length_counts_once_its_entry_is_committed() {

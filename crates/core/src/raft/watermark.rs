@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use super::io::Fatal;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes_if};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes_if};
 use crate::{Index, WriteSeq};
 
 // Invariant: `pending` is sorted by `seq`, with `written < seq <= issued`. No `end` is beyond the end of the log.

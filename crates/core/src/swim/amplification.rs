@@ -16,8 +16,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use super::{Body, Seq};
-use crate::mutants::mutant;
-use crate::sorted::VecSet;
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecSet;
 
 /// The minimum length of a ping in bytes. Such a ping fits any network, and its answer has room for one or two updates.
 pub const QUESTION_BYTES_MIN: usize = 300;

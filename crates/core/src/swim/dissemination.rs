@@ -15,8 +15,8 @@
 use std::collections::BTreeSet;
 
 use super::{Body, MemberState, Message, Output, Swim, Update};
-use crate::mutants::mutant;
-use crate::sorted::VecMap;
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 /// Updates that are to be sent a few more times.

@@ -8,9 +8,9 @@
 use std::net::SocketAddr;
 
 use super::{Body, Event, Member, MemberState, Message, Output, Swim, Update};
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
-use crate::sorted::VecMap;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
+use crate::base::sorted::VecMap;
 use crate::{ClusterUuid, Generation, NodeId};
 
 /// At this number, all foreigners are forgotten. Their records then show them again.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::dissemination::PriorityUpdates;
 use super::{Body, MemberState, Output, RESTARTING_MAX, Seq, Swim};
-use crate::mutants::mutant;
-use crate::sorted::{VecMap, VecSet};
+use crate::base::mutants::mutant;
+use crate::base::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
 
 #[derive(Debug)]

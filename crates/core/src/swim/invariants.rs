@@ -5,7 +5,7 @@
 
 use super::{MemberState, Swim};
 use crate::NodeId;
-use crate::sorted::VecSet;
+use crate::base::sorted::VecSet;
 
 impl Swim {
     /// Returns the first violated invariant. Walks over the whole table.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use super::table::Entry;
 use super::{Event, MemberState, Output, Swim};
 use crate::NodeId;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 impl Swim {
     pub(super) fn is_isolated(&self) -> bool {

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::Tags;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 use crate::{ClusterUuid, Generation, Instant, NodeId};
 
 /// The data that a node advertises to all members.

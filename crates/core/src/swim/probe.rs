@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::dissemination::PriorityUpdates;
 use super::table::Entry;
 use super::{Body, MemberState, Seq, Swim};
-use crate::mutants::mutant;
-use crate::random::Random;
-use crate::sorted::VecMap;
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
+use crate::base::sorted::VecMap;
 use crate::{Generation, Instant, NodeId};
 
 /// The members that are alive or suspect, in random order. They are shuffled again after the last one. Every member is

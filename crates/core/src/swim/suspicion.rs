@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use super::table::Entry;
 use super::{Key, MemberState, Swim, Update};
-use crate::mutants::mutant;
-use crate::types::COUNTER_MAX;
+use crate::base::mutants::mutant;
+use crate::base::types::COUNTER_MAX;
 use crate::{Generation, Instant, NodeId};
 
 impl Swim {

@@ -22,9 +22,9 @@ use super::roll_call::RollCall;
 use super::sync::Sync;
 use super::table::{Entry, Table, TokenBucket};
 use super::{Body, Incarnation, Key, Member, MemberState, Message, Meta, Options, Record, Seq, Update};
-use crate::mutants::mutant;
-use crate::random::Random;
-use crate::time::earliest;
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
+use crate::base::time::earliest;
 use crate::{ClusterUuid, Generation, Instant, NodeId};
 
 /// The description of this node, for [`Swim::new`].

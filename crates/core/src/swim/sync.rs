@@ -16,8 +16,8 @@ use std::time::Duration;
 use super::amplification::QUESTION_BYTES_MIN;
 use super::dissemination::PriorityUpdates;
 use super::{Body, Event, MemberState, Message, Seq, Swim, Update, is_usable};
-use crate::mutants::mutant;
-use crate::sorted::{VecMap, VecSet};
+use crate::base::mutants::mutant;
+use crate::base::sorted::{VecMap, VecSet};
 use crate::{ClusterUuid, Instant, NodeId};
 
 /// One sync that is under way: the request for one page.

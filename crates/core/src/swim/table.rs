@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::member::{Changed, MemberKnowledge};
 use super::{Event, Key, Member, MemberState, Meta, Record, Update};
-use crate::sorted::VecMap;
+use crate::base::sorted::VecMap;
 use crate::{Generation, Instant, NodeId};
 
 /// A member, a tombstone (a member that is Dead or Left), or a node whose record has not arrived yet.

@@ -1,7 +1,7 @@
 //! Tags: the names and values with which a member describes itself, such as `zone=a`.
 
 use super::is_plain;
-use crate::sorted::VecMap;
+use crate::base::sorted::VecMap;
 
 /// The most bytes of all tags of a member, written as `rack=7,zone=a`. They are gossiped with the member's name and
 /// address, which must fit into one datagram.

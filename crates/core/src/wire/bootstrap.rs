@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::hex;
 use super::lists::{Field, Lists};
 use crate::bootstrap::{Claim, Hello, Message, Placement, is_zone};
-use crate::raft::Configuration;
-use crate::storage::Abandoned;
+use crate::log::configuration::Configuration;
+use crate::log::storage::Abandoned;
 use crate::swim::{NAME_BYTES_MAX, is_plain};
 use crate::{ClusterUuid, Durability, NodeId};
 

@@ -15,9 +15,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Codec, swim};
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
+use crate::base::types::COUNTER_MAX;
 use crate::swim::{Message, QUESTION_BYTES_MIN, Sizer};
-use crate::types::COUNTER_MAX;
 use crate::{Generation, NodeId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::hex;
+use super::message::{Findings, Pace, PeerMessage};
 use super::report::{ITEMS_MAX, decode_ids};
 use crate::health::Causes;
-use crate::peers::message::{Findings, Pace, PeerMessage};
 use crate::{Index, Instant, WallTime};
 
 /// All times are microseconds. With 32 bits, no sum of a peer's figures can overflow.

@@ -12,7 +12,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Codec;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 /// The most bytes of one frame, without its length prefix. A heartbeat never waits for more than this.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024;

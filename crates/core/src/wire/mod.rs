@@ -5,7 +5,7 @@
 //! ([`Codec`]). Each message type has a mirror struct for encoding, so the protocols' own types know no encoding.
 //! Golden vectors in `testvectors/` pin every encoding. `UPDATE_GOLDEN=1 cargo test -p slimcluster-core` rewrites them.
 //!
-//! SWIM uses datagrams: `datagram` has the envelope, and `swim` the body. All other messages use *links*, the
+//! SWIM uses datagrams: `datagram` has the envelope, and `swim` the body. All other messages are in [`message`], and use *links*, the
 //! connections between nodes: `stream` and `frame` have the framing, and `peer`, `bootstrap`, `report` and `echo` the
 //! bodies. `lists` limits the memory for decoding.
 //!
@@ -19,6 +19,7 @@ mod echo;
 mod frame;
 mod hex;
 mod lists;
+pub mod message;
 mod peer;
 mod report;
 mod stream;

@@ -15,17 +15,17 @@ use serde::{Deserialize, Serialize};
 use super::echo::EchoResponseRecord;
 use super::frame::{Assembled, FrameError, split};
 use super::lists::{Field, Lists};
+use super::message::{Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Question, Refusal};
+use super::message::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 use super::report::ReportRecord;
 use super::{Codec, bootstrap, hex};
+use crate::base::types::COUNTER_MAX;
 use crate::io::Meta;
-use crate::peers::message::{
-    self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Question, Refusal,
-};
-use crate::peers::topics::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
-use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness, NODES_MAX};
-use crate::storage::Baseline;
+use crate::log::configuration::NODES_MAX;
+use crate::log::storage::Baseline;
+use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness};
 use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};
-use crate::types::COUNTER_MAX;
+use crate::wire::message;
 use crate::{ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term};
 
 /// Encodes a message as frames, in the order to send them.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::hex;
+use super::message::{Hindrance, Report};
 use crate::bootstrap::is_zone;
-use crate::peers::message::{Hindrance, Report};
-use crate::raft::NODES_MAX;
+use crate::log::configuration::NODES_MAX;
 use crate::{GroupId, NodeId, Term};
 
 /// A hindrance on the wire is its position here, from 0. A node does not answer the leader, stores entries too slowly,

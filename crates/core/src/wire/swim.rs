@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use super::lists::{Field, Lists};
 use super::{Codec, Drop, hex};
+use crate::base::types::COUNTER_MAX;
 use crate::swim::{
     Body, HTTP_BYTES_MAX, Incarnation, Key, MemberState, Message, Meta, NAME_BYTES_MAX, RESTARTING_MAX, Record, Seq,
     Tags, Update, is_plain, is_usable,
 };
-use crate::types::COUNTER_MAX;
 use crate::{ClusterUuid, Generation, NodeId};
 
 pub(super) fn encode(codec: Codec, message: &Message) -> Vec<u8> {

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::storage::{Identity, Phase};
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::storage::{Identity, Phase};
 use slimcluster_core::swim::{Incarnation, Key, Meta, Record, Update};
-use slimcluster_core::types::StoreId;
 use slimcluster_core::{
     Block, ClusterUuid, Durability, Generation, GroupId, Index, LogTime, MachineId, NodeId, Run, RunHeader, RunKind,
     SessionId, Term, WallTime,
@@ -101,9 +101,9 @@ pub fn run_scripts<R: goldenscript::Runner>(folder: &str, new: impl Fn() -> R) {
 
 /// Each test must fail with its mutant.
 #[cfg(feature = "mutants")]
-pub fn assert_caught(cases: &[(slimcluster_core::mutants::Mutant, fn())]) {
+pub fn assert_caught(cases: &[(slimcluster_core::base::mutants::Mutant, fn())]) {
     for (mutant, test) in cases {
-        let _planted = slimcluster_core::mutants::plant(Some(*mutant));
+        let _planted = slimcluster_core::base::mutants::plant(Some(*mutant));
         assert!(std::panic::catch_unwind(test).is_err(), "{mutant} survives");
     }
 }

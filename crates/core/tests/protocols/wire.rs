@@ -9,13 +9,14 @@ use bytes::Bytes;
 use slimcluster_core::bootstrap;
 use slimcluster_core::health::{Cause, Causes};
 use slimcluster_core::io::Meta;
-use slimcluster_core::peers::message::{
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::storage::Baseline;
+use slimcluster_core::raft;
+use slimcluster_core::wire::message::Unanswered;
+use slimcluster_core::wire::message::{
     Change, Findings, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, Pace, PeerMessage, Piece,
     Question, Refusal, Report,
 };
-use slimcluster_core::peers::topics::Unanswered;
-use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
-use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};
 use slimcluster_core::{
     Block, ClusterUuid, Durability, Generation, GroupId, Index, Instant, LogId, LogTime, MachineId, NodeId, Nonce, Run,

@@ -24,8 +24,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::block_file::GrowingFile;
 use super::files::number_of;

@@ -4,8 +4,8 @@
 //! that decision is its *verdict*. Only an accepted command changes blocks. The store then writes the batch to its
 //! journal, and publishes the draft. After an error, it drops the draft, so readers never see half a batch.
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::block_file::GrowingFile;
 use super::journal::{Batch, Effect};

@@ -14,8 +14,8 @@
 //! file, the image of the new files, the size of the old file (8 bytes), and the magic bytes `SLIMBOTH`.
 
 use serde::{Deserialize, Serialize};
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::machine::disk::{DiskError, Image};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::ReadSource;
 use super::block_file::{BlockFile, Entry, GrowingFile};

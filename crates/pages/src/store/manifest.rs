@@ -15,8 +15,8 @@
 use std::sync::{Arc, Mutex, OnceLock};
 
 use serde::{Deserialize, Serialize};
+use slimcluster_core::base::situations::{Situation, sometimes_if};
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::block_file::{BlockFile, Entry, GrowingFile, Listing};
 use super::cache::CachedFile;

@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
+use slimcluster_core::base::situations::{Situation, sometimes_if};
 use slimcluster_core::machine::disk::{Bookmark, DiskError, Image};
-use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::draft::Draft;
 use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};

@@ -6,8 +6,8 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::{CachedBlock, ReadSource, SpillFile, Version};
 use crate::PageError;

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use slimcluster_core::situations::{Situation, sometimes_if};
+use slimcluster_core::base::situations::{Situation, sometimes_if};
 
 use super::pending::Payload;
 use crate::PageError;
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "assertion")]
     fn the_mutant_that_forgets_later_commits_is_caught() {
-        use slimcluster_core::mutants::{Mutant, plant};
+        use slimcluster_core::base::mutants::{Mutant, plant};
         let _planted = plant(Some(Mutant::LaterCommitNotCommitted));
         ends_count_in_the_order_of_sending();
     }

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use slimcluster_core::Instant;
-use slimcluster_core::situations::{Situation, sometimes_if};
+use slimcluster_core::base::situations::{Situation, sometimes_if};
 
 use super::Answers;
 use super::outgoing::{CommitGroup, PlannedCommand};

@@ -24,7 +24,7 @@
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use slimcluster_core::timeouts::last_chance;
+use slimcluster_core::base::timeouts::last_chance;
 
 use crate::WriterId;
 use crate::command::{Action, CommitId, Pass};

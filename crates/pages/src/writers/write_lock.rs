@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::base::situations::{Situation, sometimes};
 
 use super::Answers;
 use crate::PageError;

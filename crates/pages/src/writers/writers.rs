@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::base::situations::{Situation, sometimes, sometimes_if};
 use slimcluster_core::health::SqlWrites;
-use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 
 use super::Answers;
 use super::in_flight::{CommandOutcome, InFlight};

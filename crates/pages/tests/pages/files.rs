@@ -106,7 +106,7 @@ fn a_wrong_bit_in_any_file_is_noticed_or_harmless() {
 #[test]
 #[should_panic(expected = "wrong bytes after")]
 fn a_wrong_bit_shows_the_mutant_that_verifies_no_block() {
-    use slimcluster_core::mutants::{Mutant, plant};
+    use slimcluster_core::base::mutants::{Mutant, plant};
     let _planted = plant(Some(Mutant::BlockNotVerified));
     a_wrong_bit_in_any_file_is_noticed_or_harmless();
 }

@@ -6,11 +6,12 @@ use std::fmt;
 use bytes::Bytes;
 use slimcluster_core::Durability::Ephemeral;
 use slimcluster_core::io::LinkId;
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::{Phase, Recovered, Write};
 use slimcluster_core::machine::Applied;
-use slimcluster_core::peers::message::PeerMessage;
-use slimcluster_core::raft::{Configuration, Message, Raft, ReadMark, Role};
-use slimcluster_core::storage::{Phase, Recovered, Write};
+use slimcluster_core::raft::{Message, Raft, ReadMark, Role};
 use slimcluster_core::wire::cluster_tag;
+use slimcluster_core::wire::message::PeerMessage;
 use slimcluster_core::{ClusterUuid, CommandId, HardState, Index, LogId, NodeId, Run, Term, WriteSeq};
 
 use super::answers::{self, Monotonic, Position};

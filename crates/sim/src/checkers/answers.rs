@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use slimcluster_core::bootstrap::{Claim, Message as BootstrapMessage};
-use slimcluster_core::peers::message::{Hello, PeerMessage};
+use slimcluster_core::log::storage::{Identity, Phase};
 use slimcluster_core::raft::{AppendEntriesResponse, Message};
-use slimcluster_core::storage::{Identity, Phase};
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::{HardState, Index, NodeId, Term};
 
 use super::storage::{ShadowLog, Store};

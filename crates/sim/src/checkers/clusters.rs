@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::storage::{Identity, Phase};
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::{Identity, Phase};
 use slimcluster_core::{ClusterUuid, HardState, Index, NodeId, Run, Term};
 
 use super::storage::ShadowLog;

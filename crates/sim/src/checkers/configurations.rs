@@ -1,6 +1,6 @@
 //! The configuration: voters change only by joint consensus, so any two successive quorums have a node in common.
 
-use slimcluster_core::raft::{Configuration, Standing};
+use slimcluster_core::log::configuration::{Configuration, Standing};
 use slimcluster_core::{Index, NodeId, Run, RunKind};
 
 use super::{Verdict, Violation};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use slimcluster_core::raft::Configuration;
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::{Instant, LogId, NodeId, Term, raft};
 
 use super::configurations::check_quorum;

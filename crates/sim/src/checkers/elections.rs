@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slimcluster_core::raft::Configuration;
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::{HardState, LogId, NodeId, Term};
 
 use super::configurations::check_quorum;
@@ -186,7 +186,7 @@ impl Gate {
 mod tests {
     use slimcluster_core::Index;
 
-    use slimcluster_core::raft::Standing;
+    use slimcluster_core::log::configuration::Standing;
 
     use super::super::sample::{configuration, founders};
     use super::*;

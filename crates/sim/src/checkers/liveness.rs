@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use slimcluster_core::io::{MemberState, Stage, Status};
-use slimcluster_core::raft::{Configuration, Raft, Role};
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::raft::{Raft, Role};
 use slimcluster_core::{Index, NodeId, Term};
 
 use super::{Verdict, Violation};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slimcluster_core::raft::Configuration;
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::{CommandId, Index, LogId, LogTime, NodeId, Run, Term};
 
 use super::configurations::check_quorum;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use slimcluster_core::peers::message::Question;
-use slimcluster_core::raft::Configuration;
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::wire::message::Question;
 use slimcluster_core::{Index, NodeId, Term};
 
 use super::configurations::check_quorum;
@@ -118,7 +118,7 @@ impl Confirmations {
 
 #[cfg(test)]
 mod tests {
-    use slimcluster_core::raft::Standing;
+    use slimcluster_core::log::configuration::Standing;
 
     use super::super::sample::{configuration, founders};
     use super::*;

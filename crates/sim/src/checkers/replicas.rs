@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::machine::{ApplyContext, SessionEntry, Waiting};
-use slimcluster_core::raft::Configuration;
 use slimcluster_core::{CommandId, Generation, Index, NodeId, Run, RunKind, SessionId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -1,10 +1,10 @@
 //! Small logs and stores for the tests of the checkers.
 
 use bytes::Bytes;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::storage::{Identity, Phase, Write};
 use slimcluster_core::machine::SessionEntry;
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::storage::{Identity, Phase, Write};
-use slimcluster_core::types::StoreId;
 use slimcluster_core::{
     Block, ClusterUuid, Durability, Generation, GroupId, HardState, Index, LogTime, MachineId, NodeId, Run, RunHeader,
     RunKind, SessionId, Term, WallTime, WriteSeq,

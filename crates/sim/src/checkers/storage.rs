@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::storage::{Baseline, Identity, Phase, Recovered, Write};
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::{Baseline, Identity, Phase, Recovered, Write};
 use slimcluster_core::{ClusterUuid, Generation, HardState, Index, LogId, NodeId, Run, RunKind, Term, WriteSeq};
 
 use super::log::chained;

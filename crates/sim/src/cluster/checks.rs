@@ -1,10 +1,10 @@
 //! Shows messages, answers and disks to the checkers. [`super::node`] does the same for steps, writes and effects.
 
 use bytes::Bytes;
+use slimcluster_core::base::situations::uncounted;
+use slimcluster_core::base::types::StoreId;
 use slimcluster_core::io::{Event, LinkId};
-use slimcluster_core::situations::uncounted;
-use slimcluster_core::storage::Reply;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::wire::{Assembler, decode_peer_message};
 use slimcluster_core::{CommandId, GroupId, Index, NodeId};
 use slimcluster_wal::{FreshIds, Wal};

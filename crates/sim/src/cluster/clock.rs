@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 const MILLION: u64 = 1_000_000;
 /// The true wall time when a world begins: 15 June 2025, in microseconds since the Unix epoch.

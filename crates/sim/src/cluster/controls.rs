@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use slimcluster_core::io::{Input, Status};
+use slimcluster_core::log::storage::Recovered;
 use slimcluster_core::node::Node;
-use slimcluster_core::storage::Recovered;
 use slimcluster_wal::Wal;
 
 use super::clock::{Clock, MILLISECOND};

@@ -1,7 +1,7 @@
 //! The loop of a cluster: it moves the clock to the next event, and passes the event to the part that handles it.
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Input, LinkId};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::clock::SECOND;
 use super::network::{Arrival, Endpoint, Packet};

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use slimcluster_core::io::{Input, Output, RequestId};
+use slimcluster_core::log::storage::Identity;
 use slimcluster_core::machine::{Applied, Host};
-use slimcluster_core::peers::message::PeerMessage;
-use slimcluster_core::storage::Identity;
+use slimcluster_core::wire::message::PeerMessage;
 use slimcluster_core::{NodeId, Term};
 
 use super::Cluster;

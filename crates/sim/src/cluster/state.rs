@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::Input;
-use slimcluster_core::random::Random;
 use slimcluster_core::{Durability, Term};
 
 use super::Scenario;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use slimcluster_core::situations::Situation;
+use slimcluster_core::base::situations::Situation;
 use slimcluster_sim::run::parameters::Profile;
 use slimcluster_sim::special::membership::{self, Row};
 use slimcluster_sim::{Failure, RunOptions, Totals, run_each};
@@ -152,7 +152,7 @@ pub(super) fn mutants(_: &Arguments) -> Result<bool, String> {
 /// Shows how many seeds it takes to find each deliberate bug.
 #[cfg(feature = "mutants")]
 pub(super) fn mutants(arguments: &Arguments) -> Result<bool, String> {
-    use slimcluster_core::mutants::Mutant;
+    use slimcluster_core::base::mutants::Mutant;
     use slimcluster_sim::run::mutants::{Home, Hunt, SEEDS_MAX, home, kept_seeds, of_worlds};
 
     let seeds = arguments.count("--seeds")?.unwrap_or(SEEDS_MAX);

@@ -4,9 +4,9 @@
 use std::sync::atomic::Ordering;
 
 use slimcluster_core::Index;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::Stage;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::sabotage::{Orders, PANIC};
 use crate::checkers::{Verdict, Violation};
@@ -25,7 +25,7 @@ impl World {
             orders.poison_from(index);
         }
         #[cfg(feature = "mutants")]
-        if self.options.mutant == Some(slimcluster_core::mutants::Mutant::ApplyForgets) && _endpoint.place == 0 {
+        if self.options.mutant == Some(slimcluster_core::base::mutants::Mutant::ApplyForgets) && _endpoint.place == 0 {
             orders.forget_next();
         }
     }

@@ -5,8 +5,8 @@
 //! demand that a process on a clone sends no Raft message under the old id.
 
 use slimcluster_core::NodeId;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes, uncounted};
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes, uncounted};
 use slimcluster_wal::inspect;
 
 use super::budget::DiskHealth;

@@ -5,10 +5,10 @@
 //! how a store finds damage.
 
 use slimcluster_core::NodeId;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes, uncounted};
-use slimcluster_core::storage::{Damaged, Recovered};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes, uncounted};
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::{Damaged, Recovered};
 use slimcluster_wal::{Damage, FreshIds, Wal, WalError};
 
 use super::budget::DiskHealth;

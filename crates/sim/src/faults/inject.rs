@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Change, Input, RequestId};
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::attacker::Weapon;
 use super::one_fault::{FaultClass, OneFault};

@@ -2,9 +2,9 @@
 //! module chooses the majority and breaks the others.
 
 use slimcluster_core::NodeId;
-use slimcluster_core::raft::Configuration;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
+use slimcluster_core::log::configuration::Configuration;
 
 use super::breakage::Breakage;
 use super::budget::DiskHealth;

@@ -5,8 +5,8 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands};
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogTime};
 
 use crate::checkers::replicas::{Effect, Effects};
@@ -129,8 +129,8 @@ mod tests {
     use super::*;
     use slimcluster_core::Generation;
     use slimcluster_core::NodeId;
+    use slimcluster_core::log::snapshots::MemorySnapshots;
     use slimcluster_core::machine::{Host, Typed};
-    use slimcluster_core::snapshots::MemorySnapshots;
 
     #[test]
     fn orders_are_given_and_withdrawn() {

@@ -4,7 +4,7 @@
 //! logs are whole. No disk is destroyed until that state is sound again. Worlds in which the operator changes the
 //! voters have no such faults, because the harmed node could become the only one with a command.
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use super::budget::DiskHealth;
 use super::one_fault::FaultClass;

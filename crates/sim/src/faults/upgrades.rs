@@ -4,7 +4,7 @@
 //! The operator waits until a node is ready before the next one. A node goes back only while another node works
 //! with the old build, because nothing that needs the new build can be in force then.
 
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::base::situations::{Situation, sometimes};
 
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::node::keys::STEPS;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slimcluster_core::Index;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{ApplyContext, Codec as _, MessagePack, StateMachine};
-use slimcluster_core::storage::Reply;
 
 use super::show;
 use crate::checkers::{Verdict, Violation};

@@ -7,13 +7,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::Refused;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{
     ApplyContext, CodecError, Command, EncodedState, Encoding, Machine, MachineError, ReadableCommands, StateMachine,
     Typed, failure_of_reply,
 };
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogTime};
 use xxhash_rust::xxh3::xxh3_128;
 

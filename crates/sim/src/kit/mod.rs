@@ -27,5 +27,5 @@ pub use plan::{Fault, Faults};
 pub use show::TestFailure;
 pub use sim::{Runs, Sim};
 // Tests of a state machine need these types, too. `slimcluster` exports them as well.
+pub use slimcluster_core::base::random::Random;
 pub use slimcluster_core::machine::{ApplyContext, StateMachine};
-pub use slimcluster_core::random::Random;

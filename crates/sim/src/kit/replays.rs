@@ -4,9 +4,9 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{Command, Machine as _, MachineError, StateMachine, Typed};
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::Reply;
 
 use super::journal::{Asked, Ended, Journal, Operation, Record, describe};
 use super::show;

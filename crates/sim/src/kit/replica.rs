@@ -5,11 +5,11 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use slimcluster_core::LogTime;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{
     ApplyContext, Command, EncodedState, Encoding, Machine, MachineError, ReadableCommands, StateMachine, Typed,
     decode_reply, encode_reply,
 };
-use slimcluster_core::storage::Reply;
 
 /// A machine whose states and replies are those of `S`.
 pub(super) trait Replica<S>: Machine {

@@ -7,8 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use slimcluster_core::base::random::Random;
 use slimcluster_core::machine::StateMachine;
-use slimcluster_core::random::Random;
 
 use super::journal::{Promise, Promises};
 use super::load::{Draw, MachineLoad, Older, SharedJournal, encoded, lock};
@@ -121,7 +121,7 @@ pub struct Sim<S: StateMachine> {
     eventually: Vec<Promise<S>>,
     older: Option<Arc<Older<S>>>,
     #[cfg(feature = "mutants")]
-    mutant: Option<slimcluster_core::mutants::Mutant>,
+    mutant: Option<slimcluster_core::base::mutants::Mutant>,
 }
 
 /// The totals of successful runs.
@@ -233,7 +233,7 @@ impl<S: StateMachine> Sim<S> {
     /// Removes a safeguard from SlimCluster itself, to test that the kit notices.
     #[cfg(feature = "mutants")]
     #[must_use]
-    pub fn mutant(mut self, mutant: slimcluster_core::mutants::Mutant) -> Self {
+    pub fn mutant(mut self, mutant: slimcluster_core::base::mutants::Mutant) -> Self {
         self.mutant = Some(mutant);
         self
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::Refused;
+use slimcluster_core::log::snapshots::MemorySnapshots;
+use slimcluster_core::log::storage::{Baseline, Reply};
 use slimcluster_core::machine::{
     ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Command, EncodedState, Host, Machine, MachineEntry,
     MachineError, MessagePack, ReadableCommands, SessionEntry, StateMachine, encode_reply,
 };
-use slimcluster_core::random::Random;
-use slimcluster_core::snapshots::MemorySnapshots;
-use slimcluster_core::storage::{Baseline, Reply};
 use slimcluster_core::{Block, Generation, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, SessionId, Term};
 
 use super::journal::{Asked, Journal};

@@ -1,8 +1,8 @@
 //! The load: the operations that clients send to the nodes, and the answers.
 
 use slimcluster_core::Index;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{CommandKind, Input, Outcome, Refused, RequestId};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::workload::{Operation, Request, Wanted};
 use crate::checkers::{Verdict, Violation};

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize};
+use slimcluster_core::base::situations::{Situation, sometimes};
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{
     ApplyContext, Codec as _, Command, EncodedState, Machine, MachineError, MessagePack, ReadableCommands,
     StateMachine, Typed,
 };
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::Reply;
 use slimcluster_core::wire::FRAME_BYTES_MAX;
 use slimcluster_core::{Index, LogTime};
 

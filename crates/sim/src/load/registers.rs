@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use slimcluster_core::Index;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::Refused;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{
     CODEC_MESSAGE_PACK, Codec as _, Machine, MachineError, MessagePack, StateMachine as _, Typed, decode_reply,
 };
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::Reply;
 use slimcluster_core::wire::FRAME_BYTES_MAX;
 
 use super::register_machine::{Append, Appended, Change, MACHINE, OldBuild, Registers};

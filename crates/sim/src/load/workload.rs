@@ -5,10 +5,10 @@
 //! workload for the user's state machine.
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::Refused;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{Applied, Machine};
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index, MachineId};
 
 use crate::checkers::Verdict;

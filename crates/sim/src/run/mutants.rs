@@ -12,7 +12,7 @@ use std::fmt;
 use std::ops::{ControlFlow, Range};
 use std::time::{Duration, Instant};
 
-use slimcluster_core::mutants::Mutant;
+use slimcluster_core::base::mutants::Mutant;
 
 use super::options::RunOptions;
 use super::panics;

@@ -12,7 +12,7 @@ pub struct RunOptions {
     pub profile: Option<Profile>,
     /// The deliberate bug of this run.
     #[cfg(feature = "mutants")]
-    pub mutant: Option<slimcluster_core::mutants::Mutant>,
+    pub mutant: Option<slimcluster_core::base::mutants::Mutant>,
 }
 
 impl Default for RunOptions {

@@ -6,9 +6,9 @@
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::RequestId;
 use slimcluster_core::node::ProposalOptions;
-use slimcluster_core::random::Random;
 use slimcluster_core::wire::Codec;
 
 use super::knobs::knobs;

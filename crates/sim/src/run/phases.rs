@@ -1,8 +1,8 @@
 //! The phases of a run. First, faults occur under load. Then a majority is healthy, while the rest is permanently
 //! broken. Then all nodes are healthy. At last all nodes lose power, restart, and are checked.
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::Stage;
-use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::{Index, LogTime};
 
 use crate::checkers::liveness::Served;

@@ -3,7 +3,7 @@
 //! ([`Parameters::CALM`]), which has no faults. So it stays short, and stays valid when new kinds of faults are added.
 
 use serde::Deserialize;
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use toml::{Table, Value};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use slimcluster_core::situations::{Counts, Situation};
+use slimcluster_core::base::situations::{Counts, Situation};
 
 use super::parameters::Profile;
 use super::plan::Plan;

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use slimcluster_core::situations;
+use slimcluster_core::base::situations;
 
 use super::options::RunOptions;
 use super::panics;
@@ -76,7 +76,7 @@ pub(crate) fn run_once(plan: &Plan, options: RunOptions, workload: Box<dyn Workl
 fn run_in(mut world: impl Simulation, plan: &Plan, options: RunOptions, until: u64) -> Outcome {
     let seed = plan.seed;
     #[cfg(feature = "mutants")]
-    let _planted = slimcluster_core::mutants::plant(options.mutant);
+    let _planted = slimcluster_core::base::mutants::plant(options.mutant);
     let (verdict, situations) = situations::counted(|| panics::naming(seed, || world.run(until)));
     let Err(violation) = verdict else {
         return Ok(Report { seed, hash: world.trace().hash(), stats: world.stats(), situations });

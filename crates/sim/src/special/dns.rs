@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 #[derive(Debug)]
 pub(super) struct Dns {

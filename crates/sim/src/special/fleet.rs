@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use slimcluster_core::io::{CommandKind, Commands, Event, Input, Outcome, Output, RequestId, Unchanged};
+use slimcluster_core::log::storage::Identity;
 use slimcluster_core::machine::disk::{Fetched, is_deferred};
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, Codec as _, Host, MessagePack, Typed};
 use slimcluster_core::raft::Role;
-use slimcluster_core::storage::Identity;
 use slimcluster_core::{ClusterUuid, Durability, Index, MachineId};
 
 use super::dns::Dns;

@@ -4,7 +4,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::swim::{Event, Input, Local, Meta, Options, Output, Swim};
 use slimcluster_core::wire::{Codec, Envelope, encode_datagram, sizer};
 use slimcluster_core::{Generation, Instant, NodeId};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use slimcluster_core::ClusterUuid;
-use slimcluster_core::recovery::NUMBERS_END;
+use slimcluster_core::log::recovery::NUMBERS_END;
 
 use crate::checkers::{Verdict, Violation};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use slimcluster_core::io::{Event, LinkId, MemberState, Outcome, Output};
-use slimcluster_core::peers::message::PeerMessage;
 use slimcluster_core::raft::{self, Raft, Role};
+use slimcluster_core::wire::message::PeerMessage;
 use slimcluster_core::wire::{Assembler, cluster_tag, decode_datagram, decode_peer_message};
 use slimcluster_core::{Index, LogId, NodeId, Term, swim};
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Event, Input, Output, RequestId};
+use slimcluster_core::log::storage::Identity;
 use slimcluster_core::machine::{Applied, Host, Waiting};
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::Identity;
 
 use super::phase::Phase;
 use super::{App, Notes, Trial, World};

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use slimcluster_core::NodeId;
+use slimcluster_core::base::situations::{Situation, sometimes};
+use slimcluster_core::base::types::StoreId;
 use slimcluster_core::io::Input;
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::Recovered;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::log::storage::Recovered;
 use slimcluster_wal::{FreshIds, Wal, WalError};
 
 use super::phase::Phase;

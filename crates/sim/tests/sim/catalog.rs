@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use slimcluster_core::format::FORMAT_CATALOG;
+use slimcluster_core::log::format::FORMAT_CATALOG;
+use slimcluster_core::log::snapshots::{MemorySnapshots, SnapshotStore as _};
+use slimcluster_core::log::storage::{Baseline, Fetched, Reply, StorageError, StorageReader};
 use slimcluster_core::machine::disk::{
     Backlog, Backlogs, Bookmark, CODEC_DISK, Deferred, DiskError, DiskMachine, Fetch, Image, Incoming, Listing,
     RawBatch, Replica, UnknownFiles,
@@ -17,8 +19,6 @@ use slimcluster_core::machine::{
     Budget, CATALOG, CatalogCommand, CatalogMachine, Codec as _, Host, Machine, MachineEntry, MessagePack,
     ReadableCommands, SessionEntry, Unblocked, Waiting,
 };
-use slimcluster_core::snapshots::{MemorySnapshots, SnapshotStore as _};
-use slimcluster_core::storage::{Baseline, Fetched, Reply, StorageError, StorageReader};
 use slimcluster_core::{
     Block, Generation, GroupId, Index, Instant, LogId, MachineId, NodeId, Run, RunHeader, RunKind, SessionId, Term,
 };

@@ -1,11 +1,11 @@
 //! The documents state how many situations and mutants there are. These numbers must be those of the code.
 
-use slimcluster_core::situations::Situation;
+use slimcluster_core::base::situations::Situation;
 
 const CORRECTNESS: &str = include_str!("../../../../contributing/CORRECTNESS.md");
 const README: &str = include_str!("../../../../README.md");
 /// The type `Mutant` exists only with the feature `mutants`, so the test counts the lines of its table.
-const MUTANTS: &str = include_str!("../../../core/src/mutants.rs");
+const MUTANTS: &str = include_str!("../../../core/src/base/mutants.rs");
 
 /// The numbers that stand right before `noun`, such as 158 in "158 mutants".
 fn counts(page: &str, noun: &str) -> Vec<usize> {

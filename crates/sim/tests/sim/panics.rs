@@ -3,9 +3,9 @@
 use std::process::Command;
 
 use slimcluster_core::Index;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::Machine;
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::Reply;
 use slimcluster_sim::checkers::Verdict;
 use slimcluster_sim::cluster::network::Endpoint;
 use slimcluster_sim::load::workload::{Build, OperationId, Request, Wanted, Workload};

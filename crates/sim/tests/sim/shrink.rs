@@ -1,6 +1,6 @@
 //! Shrinking keeps the failure and makes its plan readable. The feature `mutants` provides the failures.
 
-use slimcluster_core::mutants::Mutant;
+use slimcluster_core::base::mutants::Mutant;
 use slimcluster_sim::run::parameters::Profile;
 use slimcluster_sim::run::shrink::{Budget, Shrunk, shrink};
 use slimcluster_sim::{Failure, Plan, RunOptions, registers, run_plan, run_seeds};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use slimcluster_core::coordination::{Command, Coordination};
-use slimcluster_core::format::LogFormat;
+use slimcluster_core::log::format::LogFormat;
 use slimcluster_core::machine::BUILT_IN;
 use slimcluster_core::{GroupId, Index, MachineId, Run, RunKind};
 use tokio::sync::{oneshot, watch};

@@ -14,9 +14,9 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use slimcluster_core::log::snapshots::Snapshot;
 use slimcluster_core::machine::disk::{Backlog, DiskError, Image};
 use slimcluster_core::machine::last_commands_on_disk;
-use slimcluster_core::snapshots::Snapshot;
 use slimcluster_core::{Index, LogId};
 use slimcluster_wal::backup::{Head, Section, encode};
 use tokio::sync::oneshot;

@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use slimcluster_core::format::FORMAT_CATALOG;
-use slimcluster_core::format::FORMAT_RAISED;
+use slimcluster_core::log::format::FORMAT_CATALOG;
+use slimcluster_core::log::format::FORMAT_RAISED;
 
 use crate::driver::Request;
 use crate::{Cluster, Refused};

@@ -8,12 +8,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use slimcluster_core::log::snapshots::MemorySnapshots;
+use slimcluster_core::log::storage::Baseline;
 use slimcluster_core::machine::disk::{
     Backlog, CODEC_DISK, Deferred, Fetch, Fetched, PieceRequest, PieceResponse, Replica, Trouble,
 };
 use slimcluster_core::machine::{Budget, Host, MachineEntry, ReadableCommands, SessionEntry, decode_reply};
-use slimcluster_core::snapshots::MemorySnapshots;
-use slimcluster_core::storage::Baseline;
 use slimcluster_core::{
     Block, Generation, GroupId, Index, Instant, LogId, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, SessionId,
     Term, WallTime,

@@ -35,6 +35,6 @@ mod disk_trial;
 pub use crate::{codec_tests, disk_tests, storage_tests, transport_tests};
 
 /// The random numbers of a test. They are the same in each run.
-fn random() -> slimcluster_core::random::Random {
-    slimcluster_core::random::Random::new(1)
+fn random() -> slimcluster_core::base::random::Random {
+    slimcluster_core::base::random::Random::new(1)
 }

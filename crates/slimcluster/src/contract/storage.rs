@@ -12,11 +12,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::random::Random;
-use slimcluster_core::snapshots::PIECE_BYTES;
-use slimcluster_core::storage::{Abandoned, Baseline, KnownPeer, Phase, StorageError, Stored};
-use slimcluster_core::types::{COUNTER_MAX, StoreId};
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::types::{COUNTER_MAX, StoreId};
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::snapshots::PIECE_BYTES;
+use slimcluster_core::log::storage::{Abandoned, Baseline, KnownPeer, Phase, StorageError, Stored};
 use slimcluster_core::{ClusterUuid, Generation, GroupId, Index, LogId, LogTime, NodeId, Nonce, Run, Term};
 
 use super::trial::{ALL, GROUP};

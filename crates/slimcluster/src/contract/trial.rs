@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use slimcluster_core::storage::{Baseline, Identity, LogSummary, Phase, Recovered, Write};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::{Baseline, Identity, LogSummary, Phase, Recovered, Write};
 use slimcluster_core::{
     Block, Generation, GroupId, HardState, Index, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, SessionId, Term,
     WallTime, WriteSeq,

@@ -9,9 +9,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::disk::RawBatch;
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, encode_reply, reply_or_failure};
-use slimcluster_core::storage::Reply;
 
 use super::{Bookmark, Digest, DiskError, DiskStateMachine};
 use crate::{ApplyContext, Codec as _, MessagePack};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use slimcluster_core::format::FORMAT_CATALOG;
+use slimcluster_core::log::format::FORMAT_CATALOG;
 use slimcluster_core::machine::disk::{Backlog, Backlogs, Listing, Orphans};
 use slimcluster_core::machine::{CATALOG, CatalogCommand, CatalogMachine, CatalogReply};
 use slimcluster_wal::MachineFiles;

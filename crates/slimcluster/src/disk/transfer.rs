@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
+use slimcluster_core::log::snapshots::PIECE_BYTES;
 use slimcluster_core::machine::disk::{Fetch, Fetched, PieceRequest, PieceResponse};
-use slimcluster_core::snapshots::PIECE_BYTES;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 //! The format version of the applied log, and the nodes that cannot read newer ones.
 
 use slimcluster_core::NodeId;
-use slimcluster_core::format::{Era, FORMAT_MAX, FORMAT_RAISED};
+use slimcluster_core::log::format::{Era, FORMAT_MAX, FORMAT_RAISED};
 use slimcluster_core::machine::Builds;
 
 /// The format of the applied log.

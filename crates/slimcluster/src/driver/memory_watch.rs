@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use slimcluster_core::Durability;
 use slimcluster_core::io::Member;
+use slimcluster_core::log::storage::Stored;
 use slimcluster_core::node::Node;
-use slimcluster_core::storage::Stored;
 
 use super::inbox::Request;
 use super::shared::Shared;

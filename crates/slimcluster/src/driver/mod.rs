@@ -42,7 +42,7 @@
 //! * **Event loop** (`driver/event_loop.rs`), one per node. It owns the sockets and the core. Under steady load it
 //!   spins briefly before it sleeps, because a wake-up takes longer than a turn.
 //! * **Log** (`log_threads/wal_thread.rs`). It writes and fsyncs one batch while the next batch accumulates.
-//!   `core/src/write_queue.rs` schedules this work, so the simulator runs the same code. If the log is in memory and
+//!   `core/src/io/write_queue.rs` schedules this work, so the simulator runs the same code. If the log is in memory and
 //!   this thread is idle, the event loop does the write itself.
 //! * **Read** (`log_threads/read_thread.rs`). It reads the log and snapshots back, so that no read waits for an fsync.
 //! * **Apply** (`group/apply_thread.rs`). It runs the state machines and writes their snapshots, so that a slow state

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use slimcluster_core::health::Cause;
 use slimcluster_core::io::Meta;
+use slimcluster_core::log::configuration::Configuration;
+use slimcluster_core::log::storage::Stored;
 use slimcluster_core::machine::{StateMachine, Typed};
-use slimcluster_core::raft::Configuration;
 use slimcluster_core::raft::ReadMark;
-use slimcluster_core::storage::Stored;
 use slimcluster_core::{Index, LogTime, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
 

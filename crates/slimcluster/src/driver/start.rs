@@ -13,11 +13,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::base::types::StoreId;
 use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::log::storage::{Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::machine::Host;
 use slimcluster_core::node::{ConsensusOptions, Membership as CoreMembership, Node, NodeOptions, ProposalOptions};
-use slimcluster_core::storage::{Identity, LogSummary, Phase, Recovered};
-use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::Codec;
 use slimcluster_core::{Durability, Generation, HardState, Instant, NodeId, Nonce, raft};
 use slimcluster_seal::DATAGRAM_OVERHEAD;

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use slimcluster_core::peers::topics::Unanswered;
 use slimcluster_core::swim::TagError;
+use slimcluster_core::wire::message::Unanswered;
 
 use super::{
     ChangeError, ExtensionError, LeaveError, ReadError, ReplicateError, StartError, SubmitError, TransferError,

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use slimcluster_core::storage::StorageError;
+use slimcluster_core::log::storage::StorageError;
 use slimcluster_core::{CommandId, io, swim::TagError};
 
 use crate::os::descriptors::remedy_suffix;

@@ -6,8 +6,8 @@
 
 use std::ops::RangeInclusive;
 
-use slimcluster_core::snapshots::interval;
-use slimcluster_core::storage::StoredSnapshot;
+use slimcluster_core::log::snapshots::interval;
+use slimcluster_core::log::storage::StoredSnapshot;
 
 pub(crate) struct SnapshotReserve {
     /// How many copies of the state the reserve must hold.

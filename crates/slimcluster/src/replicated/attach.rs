@@ -3,7 +3,7 @@
 use std::any::TypeId;
 use std::sync::Arc;
 
-use slimcluster_core::format::FORMAT_HUMAN_READABLE;
+use slimcluster_core::log::format::FORMAT_HUMAN_READABLE;
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, StateMachine, Typed};
 
 use super::{Attachment, CommandCodec, Replicated};

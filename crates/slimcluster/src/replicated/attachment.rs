@@ -14,10 +14,10 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use slimcluster_core::io::{self, CommandKind, Outcome};
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{CODEC_FENCED, Journal, Missed, Place, StateEvent};
 use slimcluster_core::node::ProposalOptions;
 use slimcluster_core::raft::ReadMark;
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{ClusterUuid, CommandId, Index, MachineId};
 use tokio::sync::oneshot;
 

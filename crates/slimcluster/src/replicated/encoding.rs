@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use slimcluster_core::MachineId;
-use slimcluster_core::format::FORMAT_HUMAN_READABLE;
 use slimcluster_core::io::CommandKind;
+use slimcluster_core::log::format::FORMAT_HUMAN_READABLE;
 use slimcluster_core::machine::{CODEC_HUMAN_READABLE, CODEC_JSON, Codec, CodecError, Encoding};
 
 use crate::error::Refused;

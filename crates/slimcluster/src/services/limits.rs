@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use slimcluster_core::coordination::Coordination;
+use slimcluster_core::log::configuration::NODES_MAX;
 use slimcluster_core::node::Node;
-use slimcluster_core::raft::NODES_MAX;
 
 use super::ShownProblem;
 use crate::{Cluster, Problem, ProblemKind};

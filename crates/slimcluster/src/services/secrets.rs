@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use slimcluster_core::coordination::{Command, Coordination, Hidden, Reply, SECRETS_MAX};
-use slimcluster_core::format::FORMAT_SECRETS;
+use slimcluster_core::log::format::FORMAT_SECRETS;
 
 use crate::discovery::BoxFuture;
 use crate::error::{ReadError, Refused, SubmitError};

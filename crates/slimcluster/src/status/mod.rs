@@ -12,7 +12,7 @@ pub(crate) mod versions;
 pub use condition::Condition;
 pub use problem::{Problem, ProblemKind};
 pub use slimcluster_core::io::{MemberState, Receiving, Role, Stage};
-pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};
+pub use slimcluster_core::log::storage::{StoredLog, StoredSnapshot};
 #[cfg(feature = "http")]
 pub(crate) use status::OPS_TAG;
 pub(crate) use status::{BUILD_TAG, HttpServer, MEMORY_TAG, SERVER_TAG, announce_http, build_of, state_name, tags_of};

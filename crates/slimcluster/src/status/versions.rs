@@ -11,8 +11,8 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use slimcluster_core::NodeId;
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::machine::Versions;
-use slimcluster_core::raft::Configuration;
 
 /// The [versions](crate::StateMachine::VERSION) of one state machine on all nodes. `Display` says in one sentence
 /// whether you can go back to the old build.

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use slimcluster_core::snapshots::SnapshotStore;
-use slimcluster_core::storage::{Recovered, StorageError, StorageReader, StorageWriter};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::snapshots::SnapshotStore;
+use slimcluster_core::log::storage::{Recovered, StorageError, StorageReader, StorageWriter};
 use slimcluster_core::{Durability, NodeId};
 
 /// Keeps a node's identity, hard state (term and vote) and log.

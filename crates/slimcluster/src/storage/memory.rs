@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use slimcluster_core::snapshots::{LOG_PER_SNAPSHOT, MemorySnapshots};
-use slimcluster_core::storage::{
+use slimcluster_core::log::snapshots::{LOG_PER_SNAPSHOT, MemorySnapshots};
+use slimcluster_core::log::storage::{
     Baseline, Fetched, Identity, KnownPeer, LogSummary, Phase, Recovered, Stored, StoredLog, Write,
 };
 use slimcluster_core::{Durability, Generation, GroupId, HardState, Index, Run};

@@ -19,12 +19,12 @@ pub use contract::{OpenOptions, Opened, Storage};
 pub use memory::Memory;
 pub(crate) use random::{random_u64, random_u128};
 pub(crate) use restore::StagedRestore;
-pub use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-pub use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
-pub use slimcluster_core::storage::{
+pub use slimcluster_core::base::types::StoreId;
+pub use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+pub use slimcluster_core::log::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
+pub use slimcluster_core::log::storage::{
     Abandoned, Baseline, Damaged, Fetched, Identity, KnownPeer, LatentDamage, LogSummary, Phase, Recovered,
     StorageError, StorageReader, StorageWriter, Stored, StoredLog, StoredSnapshot, Write,
 };
-pub use slimcluster_core::types::StoreId;
 pub use slimcluster_core::{Generation, GroupId, HardState, LogId, Nonce, Run, RunHeader, RunKind, WriteSeq};
 pub use wal::Wal;

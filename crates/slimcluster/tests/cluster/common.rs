@@ -9,7 +9,7 @@ use slimcluster::prelude::*;
 use slimcluster::testing::TestCluster;
 use slimcluster::{ClusterBuilder, Events, Leader, Problem, ProblemKind, StatusWatch};
 use slimcluster_core::io::Meta;
-use slimcluster_core::peers::message::{Hello, PeerMessage};
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{Codec, encode_peer_message, put_frame};
 use slimcluster_core::{Generation, LogId, Nonce};
 
@@ -126,8 +126,8 @@ pub fn greeting(cluster_id: &str) -> Vec<u8> {
         generation: Generation(1),
         nonce: Nonce(1),
         last: LogId::default(),
-        format_max: Some(slimcluster_core::format::FORMAT_MAX),
-        protocol: slimcluster_core::peers::message::PROTOCOL,
+        format_max: Some(slimcluster_core::log::format::FORMAT_MAX),
+        protocol: slimcluster_core::wire::message::PROTOCOL,
         meta: Meta::default(),
         bootstrap: None,
     };

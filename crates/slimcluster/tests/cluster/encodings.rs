@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 use slimcluster::prelude::*;
 use slimcluster::{CodecError, MemoryNetwork, ProblemKind, ReadError, Refused};
-use slimcluster_core::format::LogFormat;
+use slimcluster_core::log::format::LogFormat;
 use slimcluster_core::machine::{CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK};
 use slimcluster_harness::eventually;
 

@@ -5,7 +5,7 @@ use crate::support::model::{Expectation, Op};
 use crate::support::power::{PowerLoss, Tears};
 use crate::support::{open, runs};
 use proptest::prelude::*;
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -1,7 +1,7 @@
 //! Damaged files. The store must distinguish them from a torn end, name the place, and leave them unchanged.
 
-use slimcluster_core::storage::Recovered;
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::Recovered;
 use slimcluster_core::{GroupId, Index, NodeId};
 use slimcluster_wal::{Damage, FreshIds, Options, Wal, WalError};
 

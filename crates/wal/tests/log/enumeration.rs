@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use crate::support::Place;
 use crate::support::disk::{MemoryDisk, Operation};

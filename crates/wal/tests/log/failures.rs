@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use slimcluster_core::io::Input;
-use slimcluster_core::storage::{Identity, Write};
-use slimcluster_core::write_queue::Job;
+use slimcluster_core::io::write_queue::Job;
+use slimcluster_core::log::storage::{Identity, Write};
 use slimcluster_core::{GroupId, Index, Instant, NodeId, Term, WriteQueue};
 use slimcluster_wal::{Space, Wal, WalError};
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::{Baseline, LogSummary, Write};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::storage::{Baseline, LogSummary, Write};
 use slimcluster_core::{Durability, NodeId};
 use slimcluster_wal::{FreshIds, Options, Wal, WalError};
 
@@ -275,7 +275,7 @@ fn spoil(disk: &MemoryDisk, baseline: &Baseline) {
 fn a_snapshot_that_is_written_again_does_not_replace_the_kept_one_too_early() {
     let (disk, author, mut wal, baselines) = filled();
     free_log(&mut wal, &baselines[0]).unwrap();
-    let first_piece = vec![7; slimcluster_core::snapshots::PIECE_BYTES];
+    let first_piece = vec![7; slimcluster_core::log::snapshots::PIECE_BYTES];
     wal.snapshots().write(baselines[1].last.index, 0, &first_piece).unwrap();
     wal.keep_snapshot(&baselines[1]).unwrap_err();
     drop(wal);

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::panic::catch_unwind;
 
-use slimcluster_core::mutants::Mutant;
+use slimcluster_core::base::mutants::Mutant;
 
 use crate::{damage, enumeration, failures};
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 use crate::support::{Author, CLUSTER, FRESH, options, runs};
 use slimcluster_wal::{Disk, Options, StdDisk, Wal, WalError};
 
-pub fn open_at(path: &Path, options: Options) -> Result<(Wal, slimcluster_core::storage::Recovered), WalError> {
+pub fn open_at(path: &Path, options: Options) -> Result<(Wal, slimcluster_core::log::storage::Recovered), WalError> {
     Wal::open(Arc::new(StdDisk::open(path).unwrap()), options, CLUSTER, FRESH)
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use slimcluster_core::storage::LatentDamage;
+use slimcluster_core::log::storage::LatentDamage;
 use slimcluster_core::{GroupId, Index};
 use slimcluster_wal::{Space, Wal};
 

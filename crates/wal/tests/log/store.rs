@@ -3,9 +3,9 @@
 use crate::support::disk::MemoryDisk;
 use crate::support::model::peer;
 use crate::support::{Author, CLUSTER, FIRST_SEGMENT, FRESH, create, hard_state, open, options, runs};
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::storage::{KnownPeer, Phase, Write};
-use slimcluster_core::types::COUNTER_MAX;
+use slimcluster_core::base::types::COUNTER_MAX;
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::storage::{KnownPeer, Phase, Write};
 use slimcluster_core::{
     ClusterUuid, Durability, Generation, GroupId, HardState, Index, LogId, NodeId, Nonce, Run, Term,
 };

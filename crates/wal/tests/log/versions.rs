@@ -1,6 +1,6 @@
 //! Format versions. A store keeps the lowest one that holds its data, and refuses those of newer builds.
 
-use slimcluster_core::format::FORMAT_MAX;
+use slimcluster_core::log::format::FORMAT_MAX;
 use slimcluster_core::machine::MachineEntry;
 use slimcluster_core::{GroupId, NodeId, Run, RunHeader, RunKind, Term};
 use slimcluster_wal::{Wal, WalError};

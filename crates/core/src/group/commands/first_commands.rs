@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use super::pending::Origin;
 use super::proposals::Proposals;
+use crate::base::sorted::VecMap;
 use crate::context::Context;
 use crate::group::state::State;
 use crate::io::MemberState;
+use crate::log::proposal::{Commands, Refused};
 use crate::machine::Builds;
-use crate::proposal::{Commands, Refused};
-use crate::sorted::VecMap;
 use crate::{Instant, MachineId, NodeId};
 
 /// Nodes that start together attach their state machines at about the same time.

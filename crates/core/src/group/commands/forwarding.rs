@@ -4,15 +4,15 @@
 //! commands, without the network.
 
 use super::received::{ForwardLookup, ReceivedForwards};
+use crate::base::situations::{Situation, sometimes, sometimes_if};
 use crate::context::Context;
 use crate::group::state::State;
 use crate::io::Lane;
 use crate::machine::{MachineEntry, ReadableCommands, SessionEntry};
 use crate::peers::links::Sender;
-use crate::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use crate::raft::{ProposeError, Raft, Role};
-use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::swim::NAME_BYTES_MAX;
+use crate::wire::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use crate::{Instant, NodeId, Run, RunKind};
 
 /// Sends a forward to the leader. Returns the answer if that is this node.

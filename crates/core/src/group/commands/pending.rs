@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use crate::base::situations::{Situation, sometimes};
 use crate::io::RequestId;
+use crate::log::proposal::Commands;
 use crate::machine::CommandOutcome;
-use crate::proposal::Commands;
-use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, Term};
 
 /// The part that waits for the outcomes of a batch, with its own number for the first command.

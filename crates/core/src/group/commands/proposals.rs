@@ -36,13 +36,13 @@ use std::time::Duration;
 
 use super::pending::{Batch, Origin, Pending, Sent};
 use super::sent::{Forwarded, SentForwards};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
+use crate::io::options::ProposalOptions;
+use crate::log::proposal::{CommandKind, Commands, Outcome, Refused};
+use crate::log::run::JOINED_BYTES_MAX;
 use crate::machine::{CommandOutcome, is_refusal};
-use crate::mutants::mutant;
-use crate::options::ProposalOptions;
-use crate::peers::message::ForwardOutcome;
-use crate::proposal::{CommandKind, Commands, Outcome, Refused};
-use crate::run::JOINED_BYTES_MAX;
-use crate::situations::{Situation, sometimes};
+use crate::wire::message::ForwardOutcome;
 use crate::{Block, CommandId, GroupId, Index, Instant, Run, RunHeader, RunKind, SessionId, Term};
 
 /// The most command numbers in flight. Replicas remember this many applied numbers, to apply no command twice.
@@ -588,9 +588,9 @@ mod tests {
     use super::super::received::{ForwardLookup, ReceivedForwards, UNANSWERED_MAX};
     use super::*;
     use crate::io::RequestId;
-    use crate::peers::message::Forward;
-    use crate::proposal::CommandBuffer;
-    use crate::storage::Reply;
+    use crate::log::proposal::CommandBuffer;
+    use crate::log::storage::Reply;
+    use crate::wire::message::Forward;
     use crate::{MachineId, NodeId, Nonce};
 
     const LEADER: Term = Term(3);

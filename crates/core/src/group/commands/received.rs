@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::peers::message::{Forward, ForwardOutcome};
-use crate::sorted::VecMap;
+use crate::base::sorted::VecMap;
+use crate::wire::message::{Forward, ForwardOutcome};
 use crate::{NodeId, Nonce};
 
 /// The most remembered answers to one process of a peer. The process waits for about half as many answers at a time.

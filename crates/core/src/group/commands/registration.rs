@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::proposals::Proposals;
+use crate::base::sorted::VecMap;
 use crate::context::Context;
-use crate::format::FORMAT_RAISED;
 use crate::group::state::{ASK_AGAIN_AFTER, State};
+use crate::log::format::FORMAT_RAISED;
 use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, SessionEntry};
-use crate::peers::message::ForwardOutcome;
-use crate::sorted::VecMap;
+use crate::wire::message::ForwardOutcome;
 use crate::{Instant, RunKind};
 
 /// An appended entry is usually applied within this time.

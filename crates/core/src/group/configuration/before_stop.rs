@@ -10,13 +10,13 @@
 use super::requests::permanent_refusal;
 use super::view::View;
 use crate::NodeId;
+use crate::base::mutants::mutant;
 use crate::context::Context;
 use crate::group::readiness::has_lost_the_majority;
 use crate::group::state::State;
 use crate::io::MemberState;
-use crate::mutants::mutant;
-use crate::peers::message::{Change, ChangeRefusal};
-use crate::raft::Configuration;
+use crate::log::configuration::Configuration;
+use crate::wire::message::{Change, ChangeRefusal};
 
 /// The change that this node asks for before it stops. `Replace` always asks for another voter in its place.
 /// `DoWithout` lets the leader decide whether the majority needs that.

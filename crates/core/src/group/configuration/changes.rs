@@ -13,6 +13,8 @@ use super::reconcile::Step;
 use super::roll_call::{Decision, RollCall, RollCalls};
 use super::survey::{LastZones, view};
 use super::view::View;
+use crate::base::situations::{Situation, sometimes_if};
+use crate::base::time::earliest;
 use crate::context::Context;
 use crate::group::leadership::LeadershipTransfers;
 use crate::group::questions::Reader;
@@ -20,10 +22,9 @@ use crate::group::readiness::missing_voters;
 use crate::group::reads::Reads;
 use crate::group::state::{ASK_AGAIN_AFTER, State};
 use crate::io::{Lane, Output, RequestId, Unchanged};
-use crate::peers::message::{Change, ChangeRefusal, PeerMessage};
-use crate::raft::{Configuration, Raft};
-use crate::situations::{Situation, sometimes_if};
-use crate::time::earliest;
+use crate::log::configuration::Configuration;
+use crate::raft::Raft;
+use crate::wire::message::{Change, ChangeRefusal, PeerMessage};
 use crate::{Index, Instant, NodeId};
 
 /// How often the leader checks for a change to make, and a node whether its request is fulfilled.

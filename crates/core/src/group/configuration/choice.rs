@@ -24,7 +24,7 @@
 
 use super::view::Liveness;
 use crate::NodeId;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 /// How firmly a node holds a vote, or asks for one. The best claim comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

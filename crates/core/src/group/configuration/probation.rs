@@ -11,8 +11,8 @@
 use std::time::Duration;
 
 use super::view::{Stability, View};
-use crate::sorted::VecMap;
-use crate::timeouts::Timeouts;
+use crate::base::sorted::VecMap;
+use crate::base::timeouts::Timeouts;
 use crate::{Generation, Instant, NodeId};
 
 /// The shortest probation. Two swaps of voters and a leadership transfer each wait this long, and should together take

@@ -10,7 +10,7 @@ use super::probation::PROBATION;
 use super::reconcile::Step;
 use super::view::{Liveness, Stability, View};
 use crate::NodeId;
-use crate::mutants::mutant;
+use crate::base::mutants::mutant;
 
 impl View<'_> {
     /// The next swap of a voter for a better learner, if there is one.

@@ -14,8 +14,9 @@ use std::time::Duration;
 use super::choice::VoteClaim;
 use super::view::{Liveness, NodeFacts, View};
 use crate::NodeId;
-use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, Fitness, NODES_MAX, Standing};
-use crate::sorted::VecMap;
+use crate::base::sorted::VecMap;
+use crate::log::configuration::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
+use crate::raft::Fitness;
 
 /// A node that comes back without its data replaces the voter of its own name after this time.
 const NAMESAKE_AFTER: Duration = Duration::from_secs(10);

@@ -4,8 +4,8 @@
 //! node asks again until its timeout.
 
 use super::view::{Intent, View};
-use crate::peers::message::{Change, ChangeRefusal};
-use crate::raft::{Configuration, NODES_MAX};
+use crate::log::configuration::{Configuration, NODES_MAX};
+use crate::wire::message::{Change, ChangeRefusal};
 use crate::{Durability, NodeId};
 
 impl View<'_> {

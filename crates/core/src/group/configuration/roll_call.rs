@@ -5,10 +5,11 @@
 //! configuration that needs such a node commits nothing, and cannot be taken back. So each decision about voters waits
 //! for a heartbeat round that begins after its cause, as a linearizable read does. That usually takes one round trip.
 
+use crate::base::mutants::mutant;
 use crate::context::Context;
-use crate::mutants::mutant;
-use crate::peers::message::Change;
-use crate::raft::{NODES_MAX, Raft};
+use crate::log::configuration::NODES_MAX;
+use crate::raft::Raft;
+use crate::wire::message::Change;
 use crate::{Instant, NodeId};
 
 /// Enough for all nodes to stop at once. Further requests are dropped, and their senders repeat them.

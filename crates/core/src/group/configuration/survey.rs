@@ -6,12 +6,12 @@
 
 use super::view::{Intent, Liveness, NodeFacts, Reach, View};
 use crate::NodeId;
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecMap;
 use crate::context::{Activity, Context};
 use crate::group::state::State;
 use crate::io::{Member, MemberState};
-use crate::mutants::mutant;
 use crate::raft::Role;
-use crate::sorted::VecMap;
 
 /// `None` if this node does not lead, or if a change is under way. `is_giving_vote` is true while this node waits for
 /// another one to take its vote. With a `round`, a node counts as working only if it has answered that heartbeat round

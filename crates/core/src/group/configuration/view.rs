@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use super::choice::{Contender, VoteClaim, best_voters};
+use crate::base::sorted::VecMap;
 use crate::bootstrap::Placement;
 use crate::health::Causes;
-use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, Fitness, Standing};
-use crate::sorted::VecMap;
+use crate::log::configuration::{Configuration, ConfigurationError, ConfiguredNode, Standing};
+use crate::raft::Fitness;
 use crate::{Durability, Generation, NodeId};
 
 pub(super) struct View<'a> {

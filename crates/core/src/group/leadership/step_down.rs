@@ -8,12 +8,12 @@ use std::time::Duration;
 use super::successor;
 use super::transfer::LeadershipTransfers;
 use crate::Instant;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::context::Context;
 use crate::group::state::State;
 use crate::health::{Cause, Condition, Leads};
-use crate::mutants::mutant;
 use crate::raft::Raft;
-use crate::situations::{Situation, sometimes};
 
 #[derive(Debug, Default)]
 pub(crate) struct StepDownPolicy {

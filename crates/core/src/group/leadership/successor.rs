@@ -8,8 +8,8 @@
 
 use crate::NodeId;
 use crate::context::Context;
-use crate::peers::message::ChangeRefusal;
 use crate::raft::{Fitness, Raft};
+use crate::wire::message::ChangeRefusal;
 
 /// Refuses a successor that could not take over, or would hand the leadership back.
 pub(super) fn check(cx: &Context, raft: &Raft, successor: NodeId) -> Result<(), ChangeRefusal> {

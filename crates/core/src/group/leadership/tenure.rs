@@ -16,12 +16,12 @@
 
 use std::time::Duration;
 
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::context::Context;
 use crate::group::state::State;
 use crate::io::{Output, Tenure};
-use crate::mutants::mutant;
 use crate::raft::{self, Leadership, Raft};
-use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, Term};
 
 /// How long the tasks of a stopping leader may take to end in order.

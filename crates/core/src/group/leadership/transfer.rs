@@ -9,8 +9,8 @@ use super::tenure::Tenures;
 use crate::context::Context;
 use crate::group::state::State;
 use crate::io::{Output, RequestId, Unchanged};
-use crate::peers::message::ChangeRefusal;
 use crate::raft::{self, Raft};
+use crate::wire::message::ChangeRefusal;
 use crate::{NodeId, Term};
 
 #[derive(Debug, Default)]

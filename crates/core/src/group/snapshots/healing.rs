@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::kept::KeptSnapshots;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::context::Context;
 use crate::group::state::State;
 use crate::io::{Event, Output};
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
-use crate::storage::LatentDamage;
+use crate::log::storage::LatentDamage;
 use crate::{Index, Instant};
 
 #[derive(Debug, Default)]

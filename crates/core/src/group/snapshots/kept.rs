@@ -9,14 +9,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
 use crate::context::Context;
-use crate::format::LogFormat;
 use crate::group::state::State;
 use crate::io::Output;
-use crate::mutants::mutant;
+use crate::log::format::LogFormat;
+use crate::log::storage::Baseline;
 use crate::raft::Raft;
-use crate::situations::{Situation, sometimes};
-use crate::storage::Baseline;
 use crate::{Index, Instant};
 
 /// A storage keeps this many snapshots.

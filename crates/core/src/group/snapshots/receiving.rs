@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::base::situations::{Situation, sometimes, sometimes_if};
 use crate::context::Context;
 use crate::group::state::State;
+use crate::io::warnings::Subject;
 use crate::io::{Lane, Output, Receiving};
-use crate::peers::message::PeerMessage;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::snapshots::{PIECE_BYTES, Received};
-use crate::storage::Baseline;
-use crate::warnings::Subject;
+use crate::log::snapshots::{PIECE_BYTES, Received};
+use crate::log::storage::Baseline;
+use crate::wire::message::PeerMessage;
 use crate::{Index, Instant, NodeId};
 
 /// If a piece takes longer than this, its sender is gone or a message was lost. The next offer continues the transfer.

@@ -12,13 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::kept::KeptSnapshots;
+use crate::base::sorted::VecMap;
 use crate::context::Context;
 use crate::group::state::State;
+use crate::io::warnings::Subject;
 use crate::io::{Lane, Output};
-use crate::peers::message::PeerMessage;
-use crate::sorted::VecMap;
-use crate::storage::StorageError;
-use crate::warnings::Subject;
+use crate::log::storage::StorageError;
+use crate::wire::message::PeerMessage;
 use crate::{GroupId, Index, Instant, NodeId};
 
 /// A peer that asks for no piece for this time has probably failed permanently. A restart takes less time.

@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use super::bookmark::Bookmark;
 use super::transfer::{ExportedImage, ImageWish};
+use crate::base::mutants::mutant;
+use crate::log::storage::StorageReader;
 use crate::machine::ApplyContext;
-use crate::mutants::mutant;
-use crate::storage::StorageReader;
 use crate::{Index, LogId, MachineId};
 
 /// Backpressure: a node refuses new commands of its own application while a quarter of the backlog is used. The rest is

@@ -19,10 +19,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::backlog::{Backlog, Listing, SnapshotOrigin, Totals};
 use super::transfer::{ImageWish, PieceRequest, PieceResponse};
+use crate::log::storage::StorageReader;
 use crate::machine::MachineError;
 use crate::machine::catalog::Listed;
-use crate::machine::replicated::Replicated;
-use crate::storage::StorageReader;
+use crate::machine::host::replicated::Replicated;
 use crate::{Index, LogId, MachineId};
 
 /// The size of the commands that the backlog of a machine keeps in memory.

@@ -5,9 +5,9 @@ use std::fmt;
 
 use super::backlog::QueuedCommand;
 use super::bookmark::{Bookmark, Digest};
+use crate::log::storage::Reply;
 use crate::machine::ApplyContext;
-use crate::machine::journal::UntypedEvent;
-use crate::storage::Reply;
+use crate::machine::typed::journal::UntypedEvent;
 
 /// Commands that are still encoded. Their replies and events count only once the machine has stored the whole batch.
 pub struct RawBatch<'a> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::backlog::Backlog;
 use super::bookmark::Bookmark;
-use crate::sorted::VecMap;
+use crate::base::sorted::VecMap;
 use crate::{Instant, LogId, NodeId};
 
 /// A node keeps its bookmarks after this many commands, so that it can compare with a peer that is behind.

@@ -15,7 +15,7 @@ use super::backlog::{Backlog, BacklogState};
 use crate::LogId;
 use crate::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, ToApply};
 
-use crate::storage::Reply;
+use crate::log::storage::Reply;
 
 /// MessagePack for a machine on disk. A node announces this codec for exactly these machines.
 pub const CODEC_DISK: u8 = 4;

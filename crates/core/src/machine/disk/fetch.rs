@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::backlog::Backlog;
 use super::machine::{DiskError, Incoming};
 use super::transfer::{COMPARE_FOR, ImageRecord, PIECE_BYTES_MAX, PieceRequest, PieceResponse, piece_length};
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
 use crate::{Index, Instant, LogId, Term};
 
 /// A read of the similar file is slow from this time on. Two faster ones, and `COMPARE_FOR`, fit between two requests

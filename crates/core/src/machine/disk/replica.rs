@@ -28,11 +28,11 @@ use super::bookmark::Bookmark;
 use super::comparison;
 use super::machine::{DiskError, DiskMachine, UnknownFiles};
 use super::transfer::ExportedImage;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::log::storage::Reply;
 use crate::machine::Journal;
-use crate::machine::host::catch_panic;
-use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::storage::Reply;
+use crate::machine::typed::typed::catch_panic;
 use crate::{GroupId, Index, Instant, LogId};
 
 /// The pause between two calls of [`DiskMachine::upkeep`], and after a full disk.

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use self::rig::*;
 use super::*;
-use crate::format::{self, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FENCED, FORMAT_FIRST};
+use crate::log::format::{self, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FENCED, FORMAT_FIRST};
+use crate::log::snapshots::SnapshotStore as _;
+use crate::machine::format_raised_by;
 use crate::machine::*;
-use crate::snapshots::SnapshotStore as _;
 use crate::{Index, Instant, NodeId};
 
 const OTHER: NodeId = NodeId(2);
@@ -77,10 +78,10 @@ fn an_engine_free_command_passes_two_engines_only_if_all_nodes_list_it() {
 fn an_engine_free_command_raises_the_log_to_version_5_also_within_a_fence() {
     for (bytes, version) in [(PAGES, FORMAT_ENGINE_FREE), (SQL, FORMAT_DISK), (b"\xa5\x01text", FORMAT_DISK)] {
         let fenced = [&fenced_prefix(CODEC_DISK, b"lock").unwrap(), bytes].concat();
-        assert_eq!(format::raised_by(&command(Index(4), CODEC_DISK, bytes)), Some(version));
-        assert_eq!(format::raised_by(&command(Index(4), CODEC_FENCED, &fenced)), Some(version));
+        assert_eq!(format_raised_by(&command(Index(4), CODEC_DISK, bytes)), Some(version));
+        assert_eq!(format_raised_by(&command(Index(4), CODEC_FENCED, &fenced)), Some(version));
     }
-    assert_eq!(format::raised_by(&command(Index(4), CODEC_MESSAGE_PACK, PAGES)), None);
+    assert_eq!(format_raised_by(&command(Index(4), CODEC_MESSAGE_PACK, PAGES)), None);
 }
 
 #[test]
@@ -190,9 +191,9 @@ fn a_snapshot_has_version_4_from_the_first_command_on() {
 #[test]
 fn a_command_raises_the_log_to_version_4_also_within_a_fence() {
     let fenced = |codec| command(Index(4), CODEC_FENCED, &fenced_prefix(codec, b"lock").unwrap());
-    assert_eq!(format::raised_by(&command(Index(4), CODEC_DISK, &[1])), Some(FORMAT_DISK));
-    assert_eq!(format::raised_by(&fenced(CODEC_DISK)), Some(FORMAT_DISK));
-    assert_eq!(format::raised_by(&fenced(CODEC_MESSAGE_PACK)), Some(FORMAT_FENCED));
+    assert_eq!(format_raised_by(&command(Index(4), CODEC_DISK, &[1])), Some(FORMAT_DISK));
+    assert_eq!(format_raised_by(&fenced(CODEC_DISK)), Some(FORMAT_DISK));
+    assert_eq!(format_raised_by(&fenced(CODEC_MESSAGE_PACK)), Some(FORMAT_FENCED));
 }
 
 #[test]

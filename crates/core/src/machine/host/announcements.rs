@@ -4,18 +4,18 @@
 //! can read. The first one gives the machine its id. An announcement can also raise the format version of the log. A
 //! command is applied only if all nodes have announced that they can read it; see `machine/readable.rs`.
 
-use super::Host;
-use crate::format::{self, FORMAT_CONVERTED, FORMAT_HUMAN_READABLE, FORMAT_RAISED, LogFormat};
-use crate::machine::builds::{Builds, KnownNode, MachineBuilds};
-use crate::machine::codec::CODEC_HUMAN_READABLE;
-use crate::machine::entry::MachineEntry;
-use crate::machine::outcome::Waiting;
-use crate::machine::readable::ReadableCommands;
-use crate::machine::replicated::{BUILT_IN, MachineInfo};
-use crate::mutants::mutant;
-use crate::run::EntryRef;
-use crate::sorted::VecMap;
-use crate::storage::Baseline;
+use super::host::Host;
+use super::outcome::Waiting;
+use super::replicated::{BUILT_IN, MachineInfo};
+use crate::base::mutants::mutant;
+use crate::base::sorted::VecMap;
+use crate::log::format::{self, FORMAT_CONVERTED, FORMAT_HUMAN_READABLE, FORMAT_RAISED, LogFormat};
+use crate::log::run::EntryRef;
+use crate::log::storage::Baseline;
+use crate::machine::builds::builds::{Builds, KnownNode, MachineBuilds};
+use crate::machine::builds::entry::MachineEntry;
+use crate::machine::builds::readable::ReadableCommands;
+use crate::machine::encoding::codec::CODEC_HUMAN_READABLE;
 use crate::{LogTime, MachineId, RunHeader};
 
 impl Host {

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use super::Host;
+use super::host::Host;
+use super::replicated::Replicated;
 use crate::machine::catalog::{CATALOG, Catalog, CatalogCommand, Change};
-use crate::machine::codec::{CODEC_MESSAGE_PACK, Codec, MessagePack};
 use crate::machine::disk::{Backlogs, Listing, queue_commands};
-use crate::machine::replicated::Replicated;
-use crate::machine::reply::encode_reply;
-use crate::machine::to_apply::ToApply;
-use crate::machine::typed::MachineError;
+use crate::machine::encoding::codec::{CODEC_MESSAGE_PACK, Codec, MessagePack};
+use crate::machine::encoding::reply::encode_reply;
+use crate::machine::typed::to_apply::ToApply;
+use crate::machine::typed::typed::MachineError;
 use crate::{Index, MachineId};
 
 /// The work for the commands of one run that belong to the catalog. It has the catalog meanwhile, because [`ToApply`]

@@ -1,4 +1,4 @@
-//! Decides when the host takes a [sample](crate::machine::sample): a digest of each state, which the nodes compare to
+//! Decides when the host takes a [sample](crate::machine::checks::sample): a digest of each state, which the nodes compare to
 //! detect divergence. All nodes must take their samples at the same log index.
 //!
 //! This needs no message and no entry, because all nodes see the same log times. After a change, a sample is due at the
@@ -14,13 +14,13 @@
 
 use std::time::Duration;
 
-use super::Host;
-use crate::machine::builds::LIBRARY;
-use crate::machine::reproduction::{Doubt, Doubts};
-use crate::machine::sample::{NewSample, SMALL_BYTES_MAX, Sampled, SampledMachine, StateDigest};
-use crate::machine::snapshot::Source;
-use crate::random::Random;
-use crate::sorted::VecMap;
+use super::host::Host;
+use super::snapshot::Source;
+use crate::base::random::Random;
+use crate::base::sorted::VecMap;
+use crate::machine::builds::builds::LIBRARY;
+use crate::machine::checks::reproduction::{Doubt, Doubts};
+use crate::machine::checks::sample::{NewSample, SMALL_BYTES_MAX, Sampled, SampledMachine, StateDigest};
 use crate::{Index, Instant, LogTime, MachineId};
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@
 //! in rotation. A node whose interval is over waits for its *turn*: the beginning of its next slot.
 
 use crate::Index;
-use crate::snapshots::interval;
+use crate::log::snapshots::interval;
 
 /// A node waits for its turn for at most the interval divided by this number. One rotation through all slots is no
 /// longer than that.

@@ -15,20 +15,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Host, catch_panic};
-use crate::format::LogFormat;
-use crate::machine::builds::FOUNDERS_JOIN_TIME;
+use super::host::Host;
+use super::outcome::Unblocked;
+use super::replicated::{MachineInfo, Replicated};
+use super::snapshot::{Contents, EncodedState, NewSnapshot, Source, Written, unwritable};
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes};
+use crate::base::sorted::VecMap;
+use crate::log::format::LogFormat;
+use crate::log::run::Cursor;
+use crate::log::snapshots::{PieceReader, Received};
+use crate::log::storage::Baseline;
+use crate::machine::builds::builds::FOUNDERS_JOIN_TIME;
 use crate::machine::disk::SnapshotOrigin;
-use crate::machine::outcome::Unblocked;
-use crate::machine::replicated::{MachineInfo, Replicated};
-use crate::machine::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, Written, unwritable};
-use crate::machine::typed::MachineError;
-use crate::mutants::mutant;
-use crate::run::Cursor;
-use crate::situations::{Situation, sometimes};
-use crate::snapshots::{PieceReader, Received};
-use crate::sorted::VecMap;
-use crate::storage::Baseline;
+use crate::machine::host::snapshot;
+use crate::machine::typed::typed::MachineError;
+use crate::machine::typed::typed::catch_panic;
 use crate::{Index, MachineId, Run};
 
 /// The entry with the first configuration of the cluster.

@@ -1,7 +1,7 @@
 //! Logs that release 0.1.0 began.
 
 use super::*;
-use crate::format::LogFormat;
+use crate::log::format::LogFormat;
 
 /// Keeps each number with the version under which it was applied. Postcard and MessagePack both write a small number as
 /// one byte, but with another meaning: 2 is 1 in Postcard.
@@ -120,7 +120,7 @@ fn json_of_the_first_release_may_have_unknown_fields() {
     struct Add {
         by: u8,
     }
-    assert_eq!(codec::decode_release_0_1_0(CODEC_JSON, br#"{"by":1,"note":""}"#), Ok(Add { by: 1 }));
+    assert_eq!(encoding::codec::decode_release_0_1_0(CODEC_JSON, br#"{"by":1,"note":""}"#), Ok(Add { by: 1 }));
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn json_of_the_first_release_may_have_any_key_that_json_can_write() {
     let orders = std::collections::BTreeMap::from([(Price(150), 7u8)]);
     let written = serde_json::to_vec(&orders).unwrap();
     assert_eq!(serde_json::from_slice(&written).ok().as_ref(), Some(&orders), "as 0.1.0 read it");
-    assert_eq!(codec::decode_release_0_1_0(CODEC_JSON, &written), Ok(orders));
+    assert_eq!(encoding::codec::decode_release_0_1_0(CODEC_JSON, &written), Ok(orders));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, DefaultHasher, Hasher as _};
 
 use super::*;
-use crate::machine::sample::{SMALL_BYTES_MAX, SampledMachine};
+use crate::machine::checks::sample::{SMALL_BYTES_MAX, SampledMachine};
 
 thread_local!(static CONTAINERS: Cell<u64> = const { Cell::new(0) });
 

@@ -151,7 +151,7 @@ impl Machine for Counted {
         self.0.readable()
     }
 
-    fn apply(&self, _: &ApplyContext, _: Command<'_>) -> Result<crate::storage::Reply, MachineError> {
+    fn apply(&self, _: &ApplyContext, _: Command<'_>) -> Result<crate::log::storage::Reply, MachineError> {
         unreachable!("the host applies whole runs")
     }
 

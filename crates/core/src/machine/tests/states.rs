@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use super::*;
 use crate::Instant;
-use crate::format::{FORMAT_COMPACTED, FORMAT_HUMAN_READABLE};
-use crate::machine::readable::MARK_RAISED;
-use crate::machine::sample::SMALL_BYTES_MAX;
+use crate::log::format::{FORMAT_COMPACTED, FORMAT_HUMAN_READABLE};
+use crate::machine::builds::readable::MARK_RAISED;
+use crate::machine::checks::sample::SMALL_BYTES_MAX;
 
 /// Keeps texts. Once it has an address, it needs the human-readable encoding.
 #[derive(Default, Serialize, Deserialize)]
@@ -208,7 +208,7 @@ fn samples_share_one_budget_and_encode_only_changed_or_doubted_machines() {
     log.command(log.header(RunKind::Command, machine, 1), session, 11, &MessagePack.encode(&String::new()).unwrap());
     assert_eq!(counts(&mut host, &log), [(1, 10)]);
     for encoded in [1, 0] {
-        host.set_doubts([("3".to_owned(), reproduction::Doubt::Both)].into_iter().collect());
+        host.set_doubts([("3".to_owned(), checks::reproduction::Doubt::Both)].into_iter().collect());
         assert_eq!(counts(&mut host, &log), [(encoded, 10)]);
     }
 }

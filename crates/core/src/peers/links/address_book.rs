@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::random::Random;
-use crate::sorted::{VecMap, VecSet};
+use crate::base::random::Random;
+use crate::base::sorted::{VecMap, VecSet};
 use crate::{Generation, Instant, NodeId};
 
 /// The shortest pause after a failed attempt. Each further failure doubles the pause.

@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 
 use super::address_book::{Contact, FAILURES_UNTIL_UNREACHABLE, Target};
 use super::table::{Link, LinkEvent, LinkState, Links};
+use crate::base::situations::{Situation, sometimes};
+use crate::base::sorted::{VecMap, VecSet};
+use crate::base::time::earliest;
 use crate::io::{Lane, LinkEnd, LinkId, Output};
 use crate::peers::echoes::EchoAction;
-use crate::peers::message::{Hello, PeerMessage};
-use crate::situations::{Situation, sometimes};
-use crate::sorted::{VecMap, VecSet};
-use crate::time::earliest;
+use crate::wire::message::{Hello, PeerMessage};
 use crate::{Instant, NodeId};
 
 /// The address book, for the other parts of the node.

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::table::{LinkEvent, LinkState, Links, WINDOW_BYTES};
 use crate::io::{Lane, LinkId};
-use crate::peers::message::{Hello, Pace, PeerMessage, Refusal};
 use crate::wire::decode_peer_message;
+use crate::wire::message::{Hello, Pace, PeerMessage, Refusal};
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
 
 /// A ping may wait behind much data, so the receiver sends keepalives while data arrives. Fewer bytes than this, such

@@ -6,13 +6,13 @@
 use super::address_book::Contact;
 use super::table::{Link, LinkEvent, LinkState, Links};
 use crate::Instant;
+use crate::base::mutants::mutant;
+use crate::base::situations::{Situation, sometimes, sometimes_if};
+use crate::io::warnings::Subject;
 use crate::io::{Lane, LinkId};
-use crate::mutants::mutant;
-use crate::peers::message::{Hello, PROTOCOL_MIN, PeerMessage, Refusal};
 use crate::peers::releases;
-use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::warnings::Subject;
 use crate::wire::Assembler;
+use crate::wire::message::{Hello, PROTOCOL_MIN, PeerMessage, Refusal};
 
 impl Links {
     pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello) {

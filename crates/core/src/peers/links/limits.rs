@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::address_book::Target;
 use super::table::{Link, LinkState, Links};
+use crate::base::situations::{Situation, sometimes};
 use crate::io::LinkId;
-use crate::situations::{Situation, sometimes};
 use crate::wire::MESSAGE_BYTES_MAX;
 use crate::{Instant, NodeId};
 

@@ -12,14 +12,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::address_book::AddressBook;
+use crate::base::mutants::mutant;
+use crate::base::random::Random;
+use crate::base::sorted::{VecMap, VecSet};
+use crate::io::outbox::Outbox;
+use crate::io::warnings::Subject;
 use crate::io::{Lane, LinkId, Output};
-use crate::mutants::mutant;
-use crate::outbox::Outbox;
 use crate::peers::echoes::Echoes;
-use crate::peers::message::{Hello, PeerMessage, Piece};
-use crate::random::Random;
-use crate::sorted::{VecMap, VecSet};
-use crate::warnings::Subject;
+use crate::wire::message::{Hello, PeerMessage, Piece};
 use crate::wire::{Assembler, Codec, encode_peer_message};
 use crate::{Instant, NodeId, Nonce};
 

@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::samples::identity;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::bootstrap::{Bootstrap, BootstrapOptions, Claim, Hello, Input, Message, Output};
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::{Identity, Phase};
+use slimcluster_core::log::storage::{Identity, Phase};
 use slimcluster_core::{ClusterUuid, Durability, Instant, NodeId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::samples::{identity, run_scripts};
 use goldenscript::{Command, Context, Runner};
 use slimcluster_core::bootstrap::{Bootstrap, BootstrapOptions, Hello, Input, Message, Output};
-use slimcluster_core::storage::{Identity, Phase};
+use slimcluster_core::log::storage::{Identity, Phase};
 use slimcluster_core::{Durability, Instant, NodeId};
 
 struct Node {

@@ -4,9 +4,9 @@ use super::support::{Host, SECOND, hello};
 use crate::samples::{address, command, formed_by};
 use bytes::Bytes;
 use slimcluster_core::io::{Input, LinkId, Role};
-use slimcluster_core::peers::message::{Forward, Hello, PeerMessage};
+use slimcluster_core::log::storage::Baseline;
 use slimcluster_core::raft::{AppendEntriesResponse, Conflict, Message};
-use slimcluster_core::storage::Baseline;
+use slimcluster_core::wire::message::{Forward, Hello, PeerMessage};
 use slimcluster_core::{GroupId, Index, LogId, NodeId};
 
 const GROUP: GroupId = GroupId::DEFAULT;

@@ -2,8 +2,8 @@
 
 use slimcluster_core::bootstrap::{self, Claim};
 use slimcluster_core::io::{Input, RequestId};
-use slimcluster_core::peers::message::{Change, Hello, PeerMessage};
 use slimcluster_core::raft::{AppendEntries, Message};
+use slimcluster_core::wire::message::{Change, Hello, PeerMessage};
 use slimcluster_core::{Durability, GroupId, Index, NodeId, Nonce, Term};
 
 use super::support::{Host, SECOND, hello, ping};

@@ -7,9 +7,9 @@ use super::support::{Host, SECOND, hello, ping};
 use crate::samples::{address, alive, formed_by, header};
 use bytes::Bytes;
 use slimcluster_core::io::{Input, LinkId};
+use slimcluster_core::log::storage::Phase;
 use slimcluster_core::node::Membership;
-use slimcluster_core::peers::message::{Forward, Hello, PeerMessage};
-use slimcluster_core::storage::Phase;
+use slimcluster_core::wire::message::{Forward, Hello, PeerMessage};
 use slimcluster_core::wire::{Codec, encode_peer_message};
 use slimcluster_core::{Generation, Index, NodeId, Nonce, Run, RunKind, Term};
 

@@ -1,8 +1,8 @@
 //! Stores that are damaged, copied or rolled back.
 
 use slimcluster_core::io::{Event, Input, Meta, Role, Stage};
-use slimcluster_core::peers::message::{Hello, PeerMessage, Refusal};
-use slimcluster_core::storage::{Damaged, KnownPeer, Phase};
+use slimcluster_core::log::storage::{Damaged, KnownPeer, Phase};
+use slimcluster_core::wire::message::{Hello, PeerMessage, Refusal};
 use slimcluster_core::{Generation, Index, LogId, NodeId, Nonce, Term};
 
 use super::leader::led;
@@ -131,7 +131,7 @@ fn a_full_leader_stays_if_the_others_are_no_quorum() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_caught() {
-    use slimcluster_core::mutants::Mutant;
+    use slimcluster_core::base::mutants::Mutant;
     crate::samples::assert_caught(&[
         (Mutant::RecoveryIgnored, a_node_stops_when_it_meets_the_cluster_that_was_recovered_without_it),
         (Mutant::GenerationsForgotten, a_restarted_node_still_knows_the_latest_process_of_a_peer),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::support::{Host, SECOND, ping};
 use crate::samples::{address, alive};
 use slimcluster_core::io::{Event, Input, MemberState, RequestId};
-use slimcluster_core::storage::Phase;
+use slimcluster_core::log::storage::Phase;
 use slimcluster_core::{Instant, NodeId, swim};
 
 #[test]

@@ -6,10 +6,11 @@ use super::support::{Host, SECOND, hello, turn};
 use crate::samples::{command, formed_by, header};
 use bytes::Bytes;
 use slimcluster_core::io::{Input, Output, Receiving, Stage};
-use slimcluster_core::peers::message::{PeerMessage, Report};
-use slimcluster_core::raft::{AppendEntries, Configuration, ConfiguredNode, Message, RequestVote, Standing};
-use slimcluster_core::snapshots::Received;
-use slimcluster_core::storage::Baseline;
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::snapshots::Received;
+use slimcluster_core::log::storage::Baseline;
+use slimcluster_core::raft::{AppendEntries, Message, RequestVote};
+use slimcluster_core::wire::message::{PeerMessage, Report};
 use slimcluster_core::wire::{Codec, encode_peer_message};
 use slimcluster_core::{Durability, GroupId, Index, LogId, NodeId, Run, RunKind, Term};
 
@@ -211,7 +212,7 @@ fn a_voter_that_has_just_started_votes_for_nobody() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_is_caught() {
-    let mutant = slimcluster_core::mutants::Mutant::PromiseForgottenAtStart;
+    let mutant = slimcluster_core::base::mutants::Mutant::PromiseForgottenAtStart;
     crate::samples::assert_caught(&[(mutant, a_voter_that_has_just_started_votes_for_nobody)]);
 }
 

@@ -5,8 +5,8 @@ use super::support::{Host, SECOND, hello};
 use crate::samples::{UUID, formed_by, header};
 use bytes::Bytes;
 use slimcluster_core::bootstrap::{Claim, Hello as BootstrapHello, Message};
-use slimcluster_core::peers::message::{Hello, PeerMessage};
-use slimcluster_core::storage::Abandoned;
+use slimcluster_core::log::storage::Abandoned;
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::{Durability, HardState, Index, NodeId, Run, RunKind, Term};
 
 const SET: [NodeId; 2] = [NodeId(1), NodeId(2)];

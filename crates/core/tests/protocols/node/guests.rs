@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::support::{Host, SECOND, hello};
 use slimcluster_core::io::{Event, Input, LinkEnd, LinkId};
-use slimcluster_core::peers::message::{Hello, PeerMessage};
-use slimcluster_core::storage::Phase;
+use slimcluster_core::log::storage::Phase;
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::{Generation, NodeId, Nonce};
 
 /// The greeting of the guest. Each nonce stands for another process of the guest.

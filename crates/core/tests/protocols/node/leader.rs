@@ -4,8 +4,8 @@ use super::support::{Host, SECOND, agreement, hello, turn};
 use crate::samples::command;
 use slimcluster_core::io::{CommandKind, Commands, Input, Lane, LinkId, Output, RequestId, Role};
 use slimcluster_core::machine::{Applied, BUILT_IN, MachineEntry, ReadableCommands};
-use slimcluster_core::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage, Question};
 use slimcluster_core::raft::{AppendEntries, AppendEntriesResponse, Fitness, Message};
+use slimcluster_core::wire::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage, Question};
 use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};
 use slimcluster_core::{GroupId, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, Term};
 
@@ -201,6 +201,6 @@ fn a_late_answer_revives_no_tenure() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_that_revives_a_tenure_is_caught() {
-    let mutant = slimcluster_core::mutants::Mutant::TenureRevived;
+    let mutant = slimcluster_core::base::mutants::Mutant::TenureRevived;
     crate::samples::assert_caught(&[(mutant, a_late_answer_revives_no_tenure)]);
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::io::topics::{Input, Output};
 use slimcluster_core::io::{self, Event, LinkEnd, LinkId, RequestId, Stage};
+use slimcluster_core::log::storage::Phase;
 use slimcluster_core::node::Membership;
-use slimcluster_core::peers::message::{Hello, Kind, PeerMessage};
-use slimcluster_core::peers::topics::{BYTES_MAX, Input, Output, Unanswered};
-use slimcluster_core::storage::Phase;
+use slimcluster_core::wire::message::{BYTES_MAX, Unanswered};
+use slimcluster_core::wire::message::{Hello, Kind, PeerMessage};
 use slimcluster_core::wire::{Codec, encode_peer_message};
 use slimcluster_core::{Generation, NodeId};
 

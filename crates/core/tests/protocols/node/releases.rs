@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::format::LogFormat;
 use slimcluster_core::io::{CommandKind, Commands, Event, Input, LinkId, Outcome, Output, Refused, RequestId, Stage};
+use slimcluster_core::log::format::LogFormat;
+use slimcluster_core::log::storage::{Baseline, Phase};
 use slimcluster_core::machine::{Applied, Builds, CODEC_FENCED, CODEC_MESSAGE_PACK};
-use slimcluster_core::peers::message::{Hello, PeerMessage};
-use slimcluster_core::storage::{Baseline, Phase};
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::{GroupId, HardState, Index, MachineId, NodeId, Run, RunHeader, RunKind, Term};
 
 use super::support::{Host, SECOND, hello, turn};

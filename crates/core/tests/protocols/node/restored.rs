@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use slimcluster_core::io::{Input, LinkId, Role, Stage};
+use slimcluster_core::log::recovery::mark_of;
+use slimcluster_core::log::storage::Phase;
 use slimcluster_core::node::Membership;
-use slimcluster_core::recovery::mark_of;
-use slimcluster_core::storage::Phase;
 use slimcluster_core::{ClusterUuid, HardState, NodeId, Term};
 
 use super::support::{Host, SECOND};

@@ -8,12 +8,12 @@ use super::support::{self, turn};
 use crate::samples::formed_by;
 use serde::{Deserialize, Serialize};
 use slimcluster_core::io::{CommandKind, Commands, Input, Outcome, Output, RequestId};
+use slimcluster_core::log::snapshots::MemorySnapshots;
+use slimcluster_core::log::storage::Write;
 use slimcluster_core::machine::{
     ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Host, MessagePack, StateMachine, Typed,
 };
 use slimcluster_core::node::Node;
-use slimcluster_core::snapshots::MemorySnapshots;
-use slimcluster_core::storage::Write;
 use slimcluster_core::{Generation, Instant, MachineId, NodeId, RunKind};
 
 const ALL: Budget = Budget { entries_max: usize::MAX, bytes_max: usize::MAX };

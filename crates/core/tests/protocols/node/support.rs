@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::io::topics;
 use slimcluster_core::io::{Event, Input, LinkEnd, LinkId, Meta, Output, RequestId};
+use slimcluster_core::log::storage::{Phase, Recovered, Write};
 use slimcluster_core::machine::Applied;
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
-use slimcluster_core::peers::message::{Hello, PeerMessage};
-use slimcluster_core::peers::topics;
 use slimcluster_core::raft::{AppendEntriesResponse, Message, PreVoteResponse, RequestVoteResponse};
-use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::swim::{Body, Update};
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{
     Assembler, Codec, Envelope, cluster_tag, decode_peer_message, encode_datagram, encode_peer_message,
 };
@@ -283,8 +283,8 @@ pub fn hello() -> Hello {
         generation: Generation(1),
         nonce: Nonce(2),
         last: LogId::default(),
-        format_max: Some(slimcluster_core::format::FORMAT_MAX),
-        protocol: slimcluster_core::peers::message::PROTOCOL,
+        format_max: Some(slimcluster_core::log::format::FORMAT_MAX),
+        protocol: slimcluster_core::wire::message::PROTOCOL,
         meta: Meta::default(),
         bootstrap: None,
     }

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::storage::{Fetched, LogSummary, Phase};
 use slimcluster_core::raft::{
-    ChangeError, Configuration, ConfiguredNode, Input, Message, Observed, Options, Output, ProposeError, Raft, ReadId,
-    RecoveredLog, Role, Standing, check_state, check_step,
+    ChangeError, Input, Message, Observed, Options, Output, ProposeError, Raft, ReadId, RecoveredLog, Role,
+    check_state, check_step,
 };
-use slimcluster_core::storage::{Fetched, LogSummary, Phase};
 use slimcluster_core::{
     Block, ClusterUuid, Durability, GroupId, HardState, Index, Instant, LogId, MachineId, NodeId, Run, RunHeader,
     RunKind, SessionId, Term, WriteSeq,

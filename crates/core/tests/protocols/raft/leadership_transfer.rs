@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use slimcluster_core::NodeId;
-use slimcluster_core::raft::{Fitness, Input, Message, Options, ProposeError, Standing};
+use slimcluster_core::log::configuration::Standing;
+use slimcluster_core::raft::{Fitness, Input, Message, Options, ProposeError};
 
 use super::cluster::Cluster;
 
@@ -95,7 +96,7 @@ fn a_voter_whose_disk_hangs_does_not_stand_in_the_way_of_a_drained_one() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_caught() {
-    use slimcluster_core::mutants::Mutant;
+    use slimcluster_core::base::mutants::Mutant;
     crate::samples::assert_caught(&[
         (Mutant::SuccessorNotAwaited, the_leader_refuses_commands_and_waits_for_its_successor),
         (Mutant::CommandsDuringHandover, the_leader_refuses_commands_and_waits_for_its_successor),

@@ -59,7 +59,7 @@ fn a_higher_term_does_not_end_the_promise_of_a_voter() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_caught() {
-    use slimcluster_core::mutants::Mutant;
+    use slimcluster_core::base::mutants::Mutant;
     crate::samples::assert_caught(&[
         (Mutant::LeaseFromAnswer, a_lease_counts_from_the_question_and_allows_for_drift),
         (Mutant::LeaseWithoutDrift, a_lease_counts_from_the_question_and_allows_for_drift),

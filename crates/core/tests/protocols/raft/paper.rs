@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::base::timeouts::Delays;
+use slimcluster_core::log::configuration::Standing;
+use slimcluster_core::log::storage::Baseline;
 use slimcluster_core::raft::{
     AppendEntries, AppendEntriesResponse, DropReason, Input, Message, Options, Output, PreVote, PreVoteResponse,
-    ProposeError, Raft, ReadError, ReadId, RequestVote, Role, Standing,
+    ProposeError, Raft, ReadError, ReadId, RequestVote, Role,
 };
-use slimcluster_core::storage::Baseline;
-use slimcluster_core::timeouts::Delays;
 use slimcluster_core::{
     GroupId, Index, Instant, LogId, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
 };
@@ -334,7 +335,7 @@ fn a_vote_outlasts_a_restart() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_that_forgets_its_vote_is_caught() {
-    let mutant = slimcluster_core::mutants::Mutant::VoteForgottenAtStart;
+    let mutant = slimcluster_core::base::mutants::Mutant::VoteForgottenAtStart;
     crate::samples::assert_caught(&[(mutant, a_vote_outlasts_a_restart)]);
 }
 
@@ -386,7 +387,7 @@ fn a_leader_is_sure_only_of_the_time_of_its_question() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_of_the_tenure_are_caught() {
-    use slimcluster_core::mutants::{Mutant, plant};
+    use slimcluster_core::base::mutants::{Mutant, plant};
     let planted = plant(Some(Mutant::TenureFromAnswer));
     assert_eq!(time_since_the_proof(), Duration::ZERO);
     drop(planted);

@@ -1,6 +1,7 @@
 //! Formats Raft outputs as lines of a golden script.
 
-use slimcluster_core::raft::{Configuration, LeaderInfo, Message, Output, Standing};
+use slimcluster_core::log::configuration::{Configuration, Standing};
+use slimcluster_core::raft::{LeaderInfo, Message, Output};
 use slimcluster_core::{HardState, Run, RunKind};
 
 pub fn output(output: &Output) -> String {

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use slimcluster_core::raft::{Input, Options, Role, Standing};
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::log::configuration::Standing;
+use slimcluster_core::raft::{Input, Options, Role};
 use slimcluster_core::{Index, NodeId, Term};
 
 use super::cluster::{Automatic, Cluster};
@@ -208,7 +209,7 @@ fn random_histories_keep_every_invariant_and_end_in_agreement() {
 #[cfg(feature = "mutants")]
 #[test]
 fn every_mutant_is_caught() {
-    use slimcluster_core::mutants::Mutant;
+    use slimcluster_core::base::mutants::Mutant;
 
     let mutants = [
         Mutant::VoteNotPersisted,
@@ -221,7 +222,7 @@ fn every_mutant_is_caught() {
     ];
     for mutant in mutants {
         let is_caught = |rng_seed: &u64| {
-            let _planted = slimcluster_core::mutants::plant(Some(mutant));
+            let _planted = slimcluster_core::base::mutants::plant(Some(mutant));
             std::panic::catch_unwind(|| run(*rng_seed, 4000)).is_err()
         };
         let caught = (0..1000).find(is_caught);

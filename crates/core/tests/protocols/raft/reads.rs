@@ -1,7 +1,8 @@
 //! Reads that need no round, and reads that run before their round.
 
 use slimcluster_core::Term;
-use slimcluster_core::raft::{Input, Options, Standing};
+use slimcluster_core::log::configuration::Standing;
+use slimcluster_core::raft::{Input, Options};
 
 use super::cluster::Cluster;
 use super::leadership_transfer::{N1, N2, N3, led};
@@ -67,7 +68,7 @@ fn a_leader_confirms_its_marks_before_it_hands_over() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_caught() {
-    use slimcluster_core::mutants::Mutant;
+    use slimcluster_core::base::mutants::Mutant;
     crate::samples::assert_caught(&[
         (Mutant::AskerTermIgnored, an_asker_counts_only_in_the_term_of_the_leader),
         (Mutant::AskerSufficesWhileJoint, an_asker_must_complete_both_majorities),

@@ -25,7 +25,8 @@ use std::time::Duration;
 
 use goldenscript::{Command, Context, Runner};
 use slimcluster_core::NodeId;
-use slimcluster_core::raft::{Input, Options, Role, Standing};
+use slimcluster_core::log::configuration::Standing;
+use slimcluster_core::raft::{Input, Options, Role};
 
 use super::cluster::{Automatic, Cluster, Envelope};
 use super::print;

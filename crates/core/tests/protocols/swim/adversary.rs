@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::samples::alive;
 use proptest::prelude::*;
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::types::COUNTER_MAX;
 use slimcluster_core::swim::{
     Body, HTTP_BYTES_MAX, Incarnation, Input, Key, Local, MemberState, Message, Meta, NAME_BYTES_MAX, Options, Output,
     Record, Seq, Swim, Update,
 };
-use slimcluster_core::types::COUNTER_MAX;
 use slimcluster_core::wire::{Codec, Envelope, cluster_tag, encode_datagram, sizer};
 use slimcluster_core::{Generation, Instant, NodeId};
 

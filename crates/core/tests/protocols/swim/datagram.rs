@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::samples::{assert_pinned, hex};
 use bytes::Bytes;
+use slimcluster_core::base::types::COUNTER_MAX;
 use slimcluster_core::swim::{
     Body, HTTP_BYTES_MAX, Incarnation, Key, MemberState, Message, Meta, NAME_BYTES_MAX, RESTARTING_MAX, Record, Seq,
     Update,
 };
-use slimcluster_core::types::COUNTER_MAX;
 use slimcluster_core::wire::{
     Announcement, Codec, Drop, Envelope, cluster_tag, decode_announcement, decode_datagram, encode_announcement,
     encode_datagram, sizer,

@@ -50,7 +50,7 @@ fn ten_percent_loss_declares_nobody_dead() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_that_ignores_its_own_failures_doubles_the_mistakes_under_heavy_loss() {
-    use slimcluster_core::mutants::{Mutant, plant};
+    use slimcluster_core::base::mutants::{Mutant, plant};
     let mistakes = |seed| {
         let mut net = settled(seed, 8);
         net.loss = 700;

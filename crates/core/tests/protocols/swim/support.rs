@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::swim::{Body, Event, Input, Local, Member, MemberState, Message, Meta, Options, Output, Swim};
 use slimcluster_core::wire::{Codec, Envelope, cluster_tag, decode_datagram, encode_datagram, sizer};
 use slimcluster_core::{Generation, Instant, NodeId};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use super::hardware::MILLION;
 

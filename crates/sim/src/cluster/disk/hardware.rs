@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_wal::Disk;
 
 use super::content::{Content, Sector};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use super::hardware::{FileId, MILLION};
 use super::mounted::not_found;

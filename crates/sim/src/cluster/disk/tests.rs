@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_wal::{Disk, DiskFile};
 
 use super::*;

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Lane, LinkId};
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::network::{Arrival, ConnectionId, Endpoint, Network, Packet, REFUSED};
 

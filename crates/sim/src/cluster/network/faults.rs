@@ -1,7 +1,7 @@
 //! The random faults that the network produces all the time, and the temporary faults between two places (machines).
 
 use serde::{Deserialize, Serialize};
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use crate::run::knobs::knobs;
 

@@ -1,8 +1,8 @@
 //! Frames. They are ordered and reliable while their connection lasts, unless this run has unreliable streams.
 
 use bytes::Bytes;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Lane, LinkId};
-use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::wire::FRAME_BYTES_MAX;
 
 use super::connections::{End, Queued};

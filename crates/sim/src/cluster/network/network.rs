@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Input, LinkEnd, LinkId};
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::connections::{Connection, links_of};
 use super::faults::{MILLION, NetworkFaults, Paths, SlowReader};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::{Lane, LinkId};
-use slimcluster_core::random::Random;
 use slimcluster_core::wire::FRAME_BYTES_MAX;
 
 use super::{Arrival, Endpoint, Network, NetworkFaults, Packet, SlowReader};

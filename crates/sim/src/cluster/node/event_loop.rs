@@ -1,9 +1,9 @@
 //! One step of a node's event loop, and the execution of its outputs.
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::Output;
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::{Baseline, Fetched};
-use slimcluster_core::write_queue::Job;
+use slimcluster_core::io::write_queue::Job;
+use slimcluster_core::log::storage::{Baseline, Fetched};
 use slimcluster_core::{Index, Run, WallTime, raft};
 
 use super::gate::Gate;

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Input, LinkId};
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_seal::{
     Accepted, DatagramOpener, DatagramSealer, Dialling, Keyring, Opener, Purpose, Refused, Sealer, accept,
 };

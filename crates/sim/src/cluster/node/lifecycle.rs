@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::base::situations::{Situation, sometimes};
+use slimcluster_core::base::types::StoreId;
 use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::io::{Lane, Meta};
+use slimcluster_core::log::storage::Recovered;
 use slimcluster_core::machine::Host;
 use slimcluster_core::node::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::Recovered;
-use slimcluster_core::types::StoreId;
 use slimcluster_core::{Durability, NodeId, Nonce, raft, swim};
 use slimcluster_seal::DATAGRAM_OVERHEAD;
 use slimcluster_wal::{FreshIds, Options as WalOptions, Wal};

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use slimcluster_core::base::sorted::VecSet;
+use slimcluster_core::io::write_queue::Job;
 use slimcluster_core::io::{Input, LinkId, RequestId, Tenure};
+use slimcluster_core::log::storage::Recovered;
 use slimcluster_core::machine::{Applied, Budget, Host, NewSnapshot, Waiting};
 use slimcluster_core::node::{Node, NodeOptions};
-use slimcluster_core::peers::message::PeerMessage;
 use slimcluster_core::raft::{self, Observed};
-use slimcluster_core::sorted::VecSet;
-use slimcluster_core::storage::Recovered;
+use slimcluster_core::wire::message::PeerMessage;
 use slimcluster_core::wire::{Assembler, decode_peer_message};
-use slimcluster_core::write_queue::Job;
 use slimcluster_core::{Index, Instant, NodeId, WriteQueue};
 use slimcluster_wal::{Snapshots, Wal, WalReader};
 

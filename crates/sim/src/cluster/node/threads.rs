@@ -1,12 +1,12 @@
 //! The log thread, the apply thread, and the threads that write snapshots and read the log. As in production,
-//! [`slimcluster_core::write_queue`] decides what the log thread does. This module draws how long everything takes.
+//! [`slimcluster_core::io::write_queue`] decides what the log thread does. This module draws how long everything takes.
 
 use bytes::Bytes;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::Input;
+use slimcluster_core::log::snapshots::{Received, SnapshotStore as _};
+use slimcluster_core::log::storage::Fetched;
 use slimcluster_core::machine::Applied;
-use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::snapshots::{Received, SnapshotStore as _};
-use slimcluster_core::storage::Fetched;
 use slimcluster_core::{Index, NodeId};
 
 use crate::checkers::{Verdict, Violation};

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::peers::message::{Hello, PeerMessage};
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::types::COUNTER_MAX;
 use slimcluster_core::swim::{Body, Incarnation, Key, MemberState, Message, QUESTION_BYTES_MIN, Record, Seq, Update};
-use slimcluster_core::types::COUNTER_MAX;
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{
     Assembler, Codec, Envelope, FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, cluster_tag, decode_datagram,
     decode_peer_message, encode_datagram, encode_peer_message,
@@ -289,11 +289,8 @@ mod tests {
         let mut rng = Random::new(2);
         for _ in 0..20 {
             tape.hear_datagram(0, ([10, 0, 0, 1], 7_000).into(), question(&mut rng));
-            let question = slimcluster_core::peers::message::Question {
-                id: rng.next(),
-                by_lease: false,
-                term: Default::default(),
-            };
+            let question =
+                slimcluster_core::wire::message::Question { id: rng.next(), by_lease: false, term: Default::default() };
             let asked = PeerMessage::ReadIndex { group: GroupId::DEFAULT, question };
             encode_peer_message(Codec::Protobuf, &asked).into_iter().for_each(|frame| tape.hear_frame(frame));
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use bytes::Bytes;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Lane, LinkId};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::forge::Tape;
 use crate::checkers::swim::Amplification;

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{LinkId, Meta};
-use slimcluster_core::peers::message::{Hello, PeerMessage};
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::wire::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{Assembler, cluster_tag, decode_datagram, decode_peer_message};
 use slimcluster_core::{ClusterUuid, Generation, Index, LogId, NodeId, Nonce, Term};
 use slimcluster_seal::OPENING_BYTES;
@@ -286,7 +286,7 @@ fn guest(attacker: &Attacker, victim: Option<NodeId>, rng: &mut Random) -> Vec<B
         nonce: Nonce(rng.next()),
         last: LogId { index: Index(rng.below(1 << 40)), term: Term(rng.below(1 << 40)) },
         format_max: None,
-        protocol: slimcluster_core::peers::message::PROTOCOL,
+        protocol: slimcluster_core::wire::message::PROTOCOL,
         meta: Meta { http: None, consensus: true, ..Meta::default() },
         bootstrap: None,
     };

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use slimcluster_core::NodeId;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::Event as NodeEvent;
-use slimcluster_core::peers::message::PeerMessage;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::wire::message::PeerMessage;
 
 use crate::checkers::{Verdict, Violation};
 use crate::faults::one_fault::FaultClass;

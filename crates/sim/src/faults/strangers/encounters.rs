@@ -3,12 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Event, Input, MemberState, Output, Stage};
 use slimcluster_core::machine::{Host, Typed};
 use slimcluster_core::node::Node;
-use slimcluster_core::peers::message::PeerMessage;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::wire::message::PeerMessage;
 use slimcluster_core::{Durability, NodeId};
 
 use super::cluster::{Kind, Presence};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::Index;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::coordination::{Command, Condition, Fence, Holder, KeyEvent, KeyWrite, Lifetime, Reply};
 use slimcluster_core::io::{Input, RequestId};
-use slimcluster_core::random::Random;
 
 use super::callers::{Callers, Question, REQUESTS};
 use super::records::Searched;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::machine::{Missed, Place};
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::ledger::Noted;
 use crate::checkers::{Verdict, Violation};

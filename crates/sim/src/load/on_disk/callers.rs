@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use slimcluster_core::io::{Input, Outcome, RequestId};
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::disk::{Answer, is_deferred};
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogId};
 
 use super::copy::Users;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::{CommandKind, Commands};
 use slimcluster_core::machine::disk::{
     Backlog, Backlogs, CODEC_DISK, Comparison, Deferred, DiskMachine, Fetch, Replica, Trouble,
 };
 use slimcluster_core::machine::{Applied, Host, ReadableCommands};
-use slimcluster_core::random::Random;
 use slimcluster_core::{Index, MachineId};
 
 use super::callers::Callers;

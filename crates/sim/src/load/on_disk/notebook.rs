@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use slimcluster_core::Index;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::disk::{Bookmark, DiskError, DiskMachine, Image, RawBatch};
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::Reply;
 use slimcluster_wal::Disk as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

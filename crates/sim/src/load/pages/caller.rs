@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes_if};
 use slimcluster_core::health::SqlWrites;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes_if};
 use slimcluster_pages::{Connection, Host as _, Intent, Kind, LockTimes, Mark, PageError};
 
 use super::application::Application;

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::disk::{Bookmark, DiskError, DiskMachine, Image, RawBatch};
-use slimcluster_core::storage::Reply;
 use slimcluster_pages::{BLOCK_BYTES, Command, Folder, MAIN_FILE, Pages, Store};
 
 use super::folder::SimFolder;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use slimcluster_core::Index;
-use slimcluster_core::situations::{Situation, sometimes_if};
+use slimcluster_core::base::situations::{Situation, sometimes_if};
 use slimcluster_pages::{Kind, PageError};
 
 use crate::checkers::{Verdict, Violation};

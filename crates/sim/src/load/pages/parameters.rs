@@ -1,7 +1,7 @@
 //! The sizes of a page store and its load. They are so small that a file of ten blocks reaches every limit.
 
 use serde::{Deserialize, Serialize};
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_pages::{BLOCK_BYTES, Limits};
 
 use crate::run::knobs::knobs;

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use slimcluster_core::Term;
+use slimcluster_core::base::random::Random;
 use slimcluster_core::io::{Input, RequestId};
 use slimcluster_core::machine::disk::DiskMachine;
-use slimcluster_core::random::Random;
 use slimcluster_pages::{Pages, WriterId};
 
 use super::Model;

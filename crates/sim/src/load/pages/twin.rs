@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::uncounted;
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::uncounted;
 use slimcluster_pages::{Command, Folder, Limits, MAIN_FILE, Pages, Store, WriterId};
 
 use super::application::Signals;

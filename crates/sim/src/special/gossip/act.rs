@@ -1,7 +1,7 @@
 //! The acts that a plan can list. `play` carries them out.
 
 use serde::{Deserialize, Serialize};
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 /// A disturbance of the members. The members that it hits are drawn when it begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

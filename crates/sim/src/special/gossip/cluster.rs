@@ -5,11 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::types::StoreId;
 use slimcluster_core::io::{Input, Meta, Output};
+use slimcluster_core::log::storage::{Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::node::{Membership, Node, NodeOptions};
-use slimcluster_core::random::Random;
-use slimcluster_core::storage::{Identity, LogSummary, Phase, Recovered};
-use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::cluster_tag;
 use slimcluster_core::{Generation, HardState, Instant, NodeId, Nonce, WallTime, swim};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use slimcluster_core::NodeId;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::{Input, Meta, RequestId};
 use slimcluster_core::node::Node;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::swim::{MemberState, Tags};
 use slimcluster_core::wire::cluster_tag;
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use slimcluster_core::NodeId;
+use slimcluster_core::base::random::Random;
+use slimcluster_core::io::topics::{Input, Output};
 use slimcluster_core::io::{self, RequestId};
-use slimcluster_core::peers::topics::{BYTES_MAX, Input, Output};
-use slimcluster_core::random::Random;
+use slimcluster_core::wire::message::BYTES_MAX;
 
 use super::Cluster;
 use crate::checkers::{Verdict, Violation};

@@ -1,9 +1,9 @@
 //! The turmoil: an act that mixes the disturbances of all other acts. While it lasts, members may declare each other
 //! dead, but no member may return to an older claim about another. Afterwards all members must agree again.
 
+use slimcluster_core::base::random::Random;
+use slimcluster_core::base::situations::{Situation, sometimes};
 use slimcluster_core::io::Input;
-use slimcluster_core::random::Random;
-use slimcluster_core::situations::{Situation, sometimes};
 
 use super::Cluster;
 use crate::checkers::Verdict;

@@ -1,8 +1,8 @@
 //! What an operator does: the commands `recover`, `backup` and `restore`, changes of the voters, and orderly stops.
 
 use slimcluster_core::io::{Change, Input, RequestId, Stage};
-use slimcluster_core::snapshots::SnapshotStore as _;
-use slimcluster_core::storage::Phase;
+use slimcluster_core::log::snapshots::SnapshotStore as _;
+use slimcluster_core::log::storage::Phase;
 use slimcluster_core::{ClusterUuid, WallTime};
 use slimcluster_wal::backup::{self, Backup, Head};
 use slimcluster_wal::{Wal, make_only_voter};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use slimcluster_core::io::{Change, Input, RequestId, Unchanged};
-use slimcluster_core::raft::Configuration;
+use slimcluster_core::log::configuration::Configuration;
 use slimcluster_core::{Durability, NodeId};
 
 use super::faults::Ailment;

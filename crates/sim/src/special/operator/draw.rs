@@ -1,6 +1,6 @@
 //! Draws the steps of a seed. A rough model of the running nodes keeps most steps from finding nothing to do.
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use super::step::{Step, Verb};
 use crate::run::parameters::NODES_MAX;

@@ -6,7 +6,8 @@
 
 use slimcluster_core::LogId;
 use slimcluster_core::health::Cause;
-use slimcluster_core::raft::{Configuration, Fitness, Role, Standing};
+use slimcluster_core::log::configuration::{Configuration, Standing};
+use slimcluster_core::raft::{Fitness, Role};
 
 use super::faults::Ailment;
 use crate::checkers::{Verdict, Violation};

@@ -319,7 +319,7 @@ fn no_change_counts_on_a_node_that_has_just_lost_power() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_mutant_without_the_roll_call_counts_on_a_lost_node() {
-    use slimcluster_core::mutants::{Mutant, plant};
+    use slimcluster_core::base::mutants::{Mutant, plant};
     let _planted = plant(Some(Mutant::RollCallIgnored));
     assert!(running_after_a_removal_beside_a_lost_node().is_err());
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use slimcluster_core::base::random::Random;
 use slimcluster_core::machine::{ApplyContext, StateMachine};
-use slimcluster_core::random::Random;
 use slimcluster_sim::TestFailure;
 use slimcluster_sim::{Fault, Faults, Sim};
 

@@ -1,6 +1,6 @@
 //! Good and bad histories of up to eight operations, judged by the checker and by brute force (trying every order).
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_sim::checkers::linearizability::{
     Failure, History, Model, Operation, OperationId, Outcome, Window, check,
 };

@@ -1,6 +1,6 @@
 //! Single histories: the text of a failure, the kinds of failures, and histories as long as those of a simulator run.
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_sim::checkers::linearizability::{Failure, History, OperationId, check};
 
 use super::subjects::{Answer, Register, Request, Subject as _};

@@ -1,6 +1,6 @@
 //! Small services for the tests of the linearizability checker: a register and a log.
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 use slimcluster_sim::checkers::linearizability::Model;
 
 /// A model that can also produce test histories: it draws requests and answers them.

@@ -26,10 +26,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use slimcluster_core::format::LogFormat;
 use slimcluster_core::io::Input;
+use slimcluster_core::log::format::LogFormat;
+use slimcluster_core::log::storage::Baseline;
 use slimcluster_core::machine::{Applied, Budget, CommandStatus, Doubts, Host, Machine, Waiting};
-use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, LogTime, NodeId, Run};
 use tokio::sync::oneshot;
 
@@ -460,10 +460,10 @@ const END_WAIT_MAX: Duration = Duration::from_secs(1);
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use slimcluster_core::log::snapshots::MemorySnapshots;
     use slimcluster_core::machine::{
         CODEC_MESSAGE_PACK, Codec as _, MachineEntry, MachineError, MessagePack, Sample, SessionEntry, Typed,
     };
-    use slimcluster_core::snapshots::MemorySnapshots;
     use slimcluster_core::{
         Block, GroupId, Index, LogId, LogTime, MachineId, RunHeader, RunKind, SessionId, Term, WallTime,
     };

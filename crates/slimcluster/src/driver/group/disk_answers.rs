@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::WINDOW_NUMBERS;
 use slimcluster_core::machine::disk::Answer;
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index};
 use tokio::sync::oneshot;
 

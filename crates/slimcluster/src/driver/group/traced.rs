@@ -11,11 +11,11 @@
 use std::io;
 use std::sync::Arc;
 
-use slimcluster_core::format::Era;
+use slimcluster_core::log::format::Era;
+use slimcluster_core::log::storage::Reply;
 use slimcluster_core::machine::{
     ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, ToApply, Typed,
 };
-use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogTime};
 
 use super::wakers::Wakers;

@@ -11,8 +11,9 @@ use std::io;
 use std::sync::Arc;
 
 use slimcluster_core::io::Output;
+use slimcluster_core::io::write_queue;
 use slimcluster_core::machine::{CommandStatus, Doubts, Host, Machine};
-use slimcluster_core::{CommandId, Durability, LogTime, write_queue};
+use slimcluster_core::{CommandId, Durability, LogTime};
 use tokio::sync::oneshot;
 
 use super::apply_thread::{ApplyThread, Job};

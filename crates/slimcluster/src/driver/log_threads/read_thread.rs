@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 
 use slimcluster_core::io::Input;
-use slimcluster_core::storage::Fetched;
+use slimcluster_core::log::storage::Fetched;
 use slimcluster_core::{GroupId, Index, NodeId};
 
 use crate::driver::shared::Shared;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use slimcluster_core::WriteQueue;
 use slimcluster_core::io::Input;
-use slimcluster_core::write_queue::Job;
+use slimcluster_core::io::write_queue::Job;
 
 use crate::base::clock::Clock;
 use crate::driver::shared::Shared;

@@ -15,7 +15,7 @@ use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use slimcluster_core::peers::topics::BYTES_MAX;
+use slimcluster_core::wire::message::BYTES_MAX;
 use tokio::sync::Mutex;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::coordination::{self, Command, Condition, Coordination, Fence, KeyWrite, Lifetime, Owner, Reply};
-use slimcluster_core::format::FORMAT_COMPACTED;
+use slimcluster_core::log::format::FORMAT_COMPACTED;
 use slimcluster_core::{CommandId, Generation, Index, NodeId};
 
 use super::watch::Watch;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
-use slimcluster_core::peers::topics::{BYTES_MAX, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
+use slimcluster_core::peers::topics::MEMBERS_MAX;
+use slimcluster_core::wire::message::{BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 
 use crate::driver::Refusal;
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::NodeId;
 use slimcluster_core::io::Input;
-use slimcluster_core::peers::topics::{self, BYTES_MAX, Output, Unanswered};
+use slimcluster_core::io::topics;
+use slimcluster_core::io::topics::Output;
+use slimcluster_core::wire::message::{BYTES_MAX, Unanswered};
 use tokio::sync::oneshot;
 
 use super::topics::Topics;

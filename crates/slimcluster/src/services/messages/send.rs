@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream;
 use slimcluster_core::NodeId;
-use slimcluster_core::peers::topics::{BYTES_MAX, Input, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
+use slimcluster_core::io::topics::Input;
+use slimcluster_core::peers::topics::MEMBERS_MAX;
+use slimcluster_core::wire::message::{BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use slimcluster_core::NodeId;
 use slimcluster_core::machine::LIBRARY;
-use slimcluster_core::peers::topics::{OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
+use slimcluster_core::peers::topics::QUEUE_BYTES_MAX;
+use slimcluster_core::wire::message::{OVERHEAD_BYTES, Unanswered};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
@@ -320,7 +321,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use slimcluster_core::peers::topics::BYTES_MAX;
+    use slimcluster_core::wire::message::BYTES_MAX;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Owner, Owners, ShardSet, shard_of};
-use slimcluster_core::raft::Configuration;
+use slimcluster_core::log::configuration::Configuration;
 use tokio::sync::watch;
 
 use super::shard::Shard;

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use slimcluster::contract::codec;
 use slimcluster::{Codec, CodecError, Index, NodeId, Term};
 use slimcluster_core::machine::{Json, MessagePack};
-use slimcluster_core::peers::message::{Forward, PeerMessage, Refusal};
 use slimcluster_core::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, RequestVote};
 use slimcluster_core::swim::{Body, Incarnation, Key, MemberState, Message, Meta, Record, Seq, Update};
+use slimcluster_core::wire::message::{Forward, PeerMessage, Refusal};
 use slimcluster_core::wire::{self, Assembler, Envelope, cluster_tag};
 use slimcluster_core::{
     Block, Generation, GroupId, LogId, LogTime, MachineId, Run, RunHeader, RunKind, SessionId, WallTime,

@@ -11,7 +11,7 @@ use slimcluster::storage::{
     StorageError, StorageReader, StorageWriter, Stored, Write,
 };
 use slimcluster::{Durability, Index, Memory, WallTime};
-use slimcluster_core::snapshots::MemorySnapshots;
+use slimcluster_core::log::snapshots::MemorySnapshots;
 use slimcluster_wal::Options;
 use tempfile::TempDir;
 

@@ -4,8 +4,8 @@ pub mod disk;
 pub mod model;
 pub mod power;
 
-use slimcluster_core::storage::{LogSummary, Recovered, Write};
-use slimcluster_core::types::StoreId;
+use slimcluster_core::base::types::StoreId;
+use slimcluster_core::log::storage::{LogSummary, Recovered, Write};
 use slimcluster_core::{
     Block, GroupId, HardState, Index, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, SessionId, Term, WallTime,
     WriteSeq,

@@ -2,9 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::snapshots::SnapshotStore as _;
-use slimcluster_core::storage::{Abandoned, Baseline, Identity, KnownPeer, Phase, Recovered, Write};
+use slimcluster_core::log::configuration::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::log::snapshots::SnapshotStore as _;
+use slimcluster_core::log::storage::{Abandoned, Baseline, Identity, KnownPeer, Phase, Recovered, Write};
 use slimcluster_core::{
     ClusterUuid, Durability, Generation, GroupId, HardState, Index, LogTime, NodeId, Nonce, Run, Term,
 };

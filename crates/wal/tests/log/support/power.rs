@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use slimcluster_core::random::Random;
+use slimcluster_core::base::random::Random;
 
 use super::disk::{File, MemoryDisk, NameChange, SECTOR, State, change_name, put, sector};
 

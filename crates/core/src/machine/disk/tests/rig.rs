@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use bytes::Bytes;
 use serde::Serialize;
 
+use crate::log::snapshots::MemorySnapshots;
+use crate::log::storage::{Baseline, Reply};
 use crate::machine::disk::*;
 use crate::machine::*;
-use crate::snapshots::MemorySnapshots;
-use crate::storage::{Baseline, Reply};
 use crate::*;
 
 pub const NAME: &str = "list";

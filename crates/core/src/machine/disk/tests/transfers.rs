@@ -215,7 +215,7 @@ fn no_piece_of_an_image_with_random_access_stays_in_memory() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_mixes_two_images() {
-    let _planted = crate::mutants::plant(Some(crate::mutants::Mutant::ImagesMixed));
+    let _planted = crate::base::mutants::plant(Some(crate::base::mutants::Mutant::ImagesMixed));
     assert_ne!(after_a_change_of_the_image().finish(), state(&[7]));
 }
 
