@@ -1,7 +1,7 @@
 //! Broadcasts the changes of keys to the watches of this node, with one channel for each watched prefix.
 //!
-//! One task does this for the whole node, so a change wakes only the watches that it concerns. With many watches or
-//! changes, the matching runs on a side thread, because it must not delay the event loop.
+//! One task does this for the whole node, so a change wakes only the watches that it concerns. The matching runs on a
+//! side thread, because its cost grows with the number of prefixes, and it must not delay the event loop.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,8 +15,6 @@ use crate::driver::{Shared, SideThread};
 
 /// The capacity of each channel. A watch that is further behind reads the missed changes from the replicated state.
 const BATCHES_KEPT: usize = 16;
-/// The event loop itself broadcasts one batch to at most this many watches. That takes less time than waking a thread.
-const WATCHES_ON_LOOP_MAX: usize = 8;
 /// Prefixes without watchers are removed after this many subscriptions.
 const CLEANED_EVERY: usize = 1_000;
 
@@ -74,8 +72,7 @@ impl Watchers {
             let fully_applied = shared.applied().index;
             // The clone is cheap, and frees the state machine for further commands during the broadcast.
             let Ok(keys) = machine.read(|state| state.keys().clone()) else { continue };
-            if !self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).broadcast_if_cheap(&keys, fully_applied)
-            {
+            if self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).skip_if_unwatched(&keys, fully_applied) {
                 continue;
             }
             let subscribed = Arc::clone(&self.subscribed);
@@ -94,17 +91,17 @@ impl Watchers {
 }
 
 impl Subscriptions {
-    /// Broadcasts one batch if there are few watches. Returns whether changes may be left.
-    fn broadcast_if_cheap(&mut self, keys: &Keys, through: Index) -> bool {
-        let watches = || self.by_prefix.values().map(broadcast::Sender::receiver_count).sum::<usize>();
-        let is_cheap = self.by_prefix.len() <= WATCHES_ON_LOOP_MAX && watches() <= WATCHES_ON_LOOP_MAX;
-        !is_cheap || self.broadcast_batch(keys, through)
+    /// Skips the new changes if there is no watch. Returns whether it did so.
+    fn skip_if_unwatched(&mut self, keys: &Keys, through: Index) -> bool {
+        if self.by_prefix.is_empty() {
+            self.notifier.skip(keys, through);
+        }
+        self.by_prefix.is_empty()
     }
 
     /// Broadcasts one batch. Returns whether more changes are left.
     fn broadcast_batch(&mut self, keys: &Keys, through: Index) -> bool {
-        if self.by_prefix.is_empty() {
-            self.notifier.skip(keys, through);
+        if self.skip_if_unwatched(keys, through) {
             return false;
         }
         let Subscriptions { by_prefix, notifier, .. } = self;
