@@ -75,7 +75,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         let mut sleeper = Sleeper::new(self.clock);
         let mut batch_window = BatchWindow::default();
         let end = loop {
-            match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut stop_by) {
+            match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut sleeper, &mut stop_by) {
                 TurnOutcome::Wait => {}
                 end => break end,
             }
@@ -108,7 +108,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         publisher: &mut Publisher,
         answers: &mut Answers,
         services: &mut impl LoopHooks,
-
+        sleeper: &mut Sleeper,
         stop_by: &mut Option<Instant>,
     ) -> TurnOutcome {
         // Take the requests first, and read the clock afterwards. A lease read is safe only if the lease was still
@@ -167,7 +167,12 @@ impl<O: ApplyObserver> EventLoop<O> {
                 Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Event(event) => publisher.event(now, &self.node, event),
                 Output::Stopped => turn = TurnOutcome::Stopped,
-
+                output @ Output::Durable(_) => {
+                    // Only a node with an on-disk state machine gets this output. The thread of that machine needs the
+                    // CPU now.
+                    sleeper.stop_spinning();
+                    self.carry_out(output, services);
+                }
                 output => self.carry_out(output, services),
             }
         }

@@ -64,6 +64,13 @@ impl Sleeper {
         }
     }
 
+    /// Stops spinning for the next waits. The loop calls this when a commit wakes the thread of an on-disk state
+    /// machine, because spinning would take the CPU from that thread.
+    pub fn stop_spinning(&mut self) {
+        // Count all recent waits as long.
+        self.spin_policy.short_waits = 0;
+    }
+
     /// Returns whether work has arrived.
     async fn spin(&mut self, inbox: &Inbox, until: Instant) -> bool {
         let mut now = self.clock.now();
