@@ -25,7 +25,7 @@ use super::owner::Owner;
 use super::{pragmas, two_files};
 use crate::mutants::mutant;
 use crate::replica::Replica;
-use crate::session::{DirectFile, Journal, Session, temporary};
+use crate::session::{DirectFile, Event, Journal, Session, temporary};
 use crate::{Cause, Failure};
 
 const ATTACHED: &str = "a local database cannot attach a shared one: open the shared one, and attach the local one";
@@ -157,8 +157,7 @@ impl File {
     /// safe way is to never return: the thread hangs, and the node reports a health problem.
     fn after_failure(&mut self) {
         if let Some(hooks) = self.owner.hooks() {
-            hooks.has_failed.set(true);
-            hooks.has_failed_write.set(true);
+            hooks.report(Event::FileFailed);
             // The program's own trace hook would hide the later statements of the failed transaction.
             if hooks.take_trace_back()
                 && let Content::Database(session) = &self.content
@@ -296,7 +295,7 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
             let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
             hooks.admit_lock()?;
             session.reserve(requester.statement)?;
-            hooks.has_failed_write.set(false);
+            hooks.report(Event::Reserved);
             // An inferred migration is one that only its statements reveal. The trace hook then reports its pauses, in
             // which it may hold up other writers only for the usual time.
             hooks.is_migrating.set(session.is_in_inferred_migration());
@@ -332,7 +331,9 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
         // SQLite ignores the errors of a rollback, so the veto fails the statement instead. A statement that has failed
         // already keeps its cause.
         if let Err(failure) = ended
-            && owner.hooks().is_some_and(|hooks| !hooks.has_failed.get() && hooks.can_veto() && hooks.veto.request())
+            && owner
+                .hooks()
+                .is_some_and(|hooks| !hooks.has_failed_statement() && hooks.can_veto() && hooks.veto.request())
         {
             session.replica.record_statement_failure(&failure);
             failure.leave_on_thread();

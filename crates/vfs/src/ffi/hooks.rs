@@ -20,13 +20,13 @@
 //! write lock. If a check fails, `attach` or the write fails, with the advice to use a bundled SQLite. The system
 //! SQLite of macOS fails here.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use libsqlite3_sys::*;
 
@@ -42,7 +42,7 @@ use crate::base::address::Scheme;
 use crate::base::lock;
 use crate::mutants::mutant;
 use crate::replica::Request;
-use crate::session::{Session, Statement, TransactionTracker, WAIT_MIN, temporary};
+use crate::session::{Event, Failures, Session, Statement, TransactionTracker, WAIT_MIN, temporary};
 
 // `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.
 const BEGINS: c_uint = 1;
@@ -56,9 +56,6 @@ const STABLE_QUERY_PLANS: c_int = 1007;
 const DIRECT_ONLY: c_int = 0x80000;
 /// From this version on, `sqlite3_serialize` reports the error of a read.
 const SERIALIZE_FAILS_SINCE: c_int = 3_055_000;
-/// A lost transaction rejects writes for this long, the default of `hold_max`. rusqlite sends no `ROLLBACK` when SQLite
-/// has no transaction, so a pool would otherwise lend a connection that never writes again.
-const LOST_FOR: Duration = Duration::from_secs(10);
 
 /// The hooks of all connections, by the path of the main file. Each connection spells that path differently.
 static ALL: Mutex<BTreeMap<Vec<u8>, Weak<Hooks>>> = Mutex::new(BTreeMap::new());
@@ -72,10 +69,8 @@ pub(super) struct Hooks {
     /// The open transaction is a migration under an *inferred* migration lock: one that the library has taken because a
     /// statement looked like the start of migrations.
     pub is_migrating: Cell<bool>,
-    /// A file has failed since the transaction began to write.
-    pub has_failed_write: Cell<bool>,
-    /// A file has failed the running statement.
-    pub has_failed: Cell<bool>,
+    /// SQLite re-enters the hooks, so no borrow may last through a call into it.
+    failures: RefCell<Failures>,
     /// The connection has compiled a pragma about the whole file, which may run at any later time.
     pub has_whole_file_work: Cell<bool>,
     /// The connection has asked for a journal mode without a file.
@@ -90,9 +85,7 @@ pub(super) struct Hooks {
     columns: OnceCell<CachedColumns>,
     /// This crate runs statements of its own, which the trace hook must ignore.
     runs_own_sql: Cell<bool>,
-    transaction_tracker: RefCell<TransactionTracker>,
-    /// When the trace hook was last taken back from the program.
-    adopted_at: Cell<Option<Instant>>,
+
     /// The writes whose rows the driver still reads, so that it will see the result of their commit.
     stepped_writes: RefCell<Vec<*mut sqlite3_stmt>>,
 }
@@ -126,8 +119,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             veto: Veto::new(connection),
             early: Default::default(),
             is_migrating: Default::default(),
-            has_failed_write: Default::default(),
-            has_failed: Default::default(),
+            failures: Default::default(),
             has_whole_file_work: Default::default(),
             may_lack_journal: Default::default(),
             is_lock_of_blob: Default::default(),
@@ -135,8 +127,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             relies_on_request: Default::default(),
             columns: Default::default(),
             runs_own_sql: Default::default(),
-            transaction_tracker: Default::default(),
-            adopted_at: Default::default(),
+
             stepped_writes: Default::default(),
         });
         lock(&ALL).insert(hooks.path.clone(), Arc::downgrade(&hooks));
@@ -220,9 +211,25 @@ impl Hooks {
         Arc::into_raw(Arc::clone(self)).cast_mut().cast()
     }
 
+    /// Updates the failures, and runs the SQL that they ask for.
+    pub fn report(&self, event: Event<'_>) {
+        let sql = self.failures.borrow_mut().on(event);
+        if let Some(Ok(sql)) = sql.map(|sql| CString::new(sql.into_owned())) {
+            self.run(&sql);
+        }
+    }
+
+    pub fn has_failed_statement(&self) -> bool {
+        self.failures.borrow().has_failed_statement()
+    }
+
+    fn transaction(&self) -> Ref<'_, TransactionTracker> {
+        Ref::map(self.failures.borrow(), Failures::transaction)
+    }
+
     /// Whether a failure has undone the writes of the open transaction.
     pub fn is_write_lost(&self) -> bool {
-        self.has_failed_write.get() || temporary::has_failed()
+        self.failures.borrow().has_lost_write() || temporary::has_failed()
     }
 
     /// Whether the veto works: the program has replaced neither the trace hook nor the progress handler, and that
@@ -267,9 +274,7 @@ impl Hooks {
     pub fn take_trace_back(&self) -> bool {
         let is_needed = self.has_trace() == Some(false) && (self.is_in_transaction() || self.is_lost());
         if is_needed {
-            // The tracker has missed the beginning of this transaction, and follows it from here on.
-            self.transaction_tracker.borrow_mut().adopt();
-            self.adopted_at.set(Some(Instant::now()));
+            self.report(Event::TraceTakenBack(Instant::now()));
             let this = ptr::from_ref(self).cast_mut().cast();
             // SAFETY: see `Hooks`. This is the pointer that `on_open` has passed.
             unsafe { sqlite3_trace_v2(self.connection, BEGINS | ENDS | HAS_ROW, Some(trace), this) };
@@ -278,7 +283,7 @@ impl Hooks {
     }
 
     pub fn is_lost(&self) -> bool {
-        self.transaction_tracker.borrow().is_lost()
+        self.transaction().is_lost()
     }
 
     /// Whether this write has given a row, and has neither ended nor been reset.
@@ -287,7 +292,7 @@ impl Hooks {
     }
 
     pub fn is_stand_in(&self) -> bool {
-        self.transaction_tracker.borrow().is_stand_in() && self.is_in_transaction()
+        self.transaction().is_stand_in() && self.is_in_transaction()
     }
 
     /// Runs `work` on the main file. No method of that file may be running, and `work` must not make SQLite call one.
@@ -342,12 +347,11 @@ impl Hooks {
             // Forgets an earlier failure of a temporary file on this thread, which was that of another connection.
             temporary::take_failure();
             // A file may have failed outside any statement: in incremental blob IO, or in a compilation.
-            if self.has_failed.get() {
+            if self.has_failed_statement() {
                 self.track_transaction();
             }
-            if self.is_lost() && self.adopted_at.get().is_some_and(|at| at.elapsed() >= LOST_FOR) {
-                // Resets the tracker, so that the connection may write again.
-                self.transaction_tracker.take();
+            if self.is_lost() {
+                self.report(Event::Waited(Instant::now()));
             }
             // A statement runs, so an inferred migration is no longer paused.
             let is_running = true;
@@ -361,13 +365,9 @@ impl Hooks {
                     sqlite3_interrupt(self.connection);
                 }
             }
-            // Only a statement without rows can begin or end a transaction. The tracker may want SQL to run before it.
-            let first = if has_rows {
-                None
-            } else {
-                self.transaction_tracker.borrow_mut().before(CStr::from_ptr(sql).to_bytes())
-            };
-            self.run_text(first);
+            if !has_rows {
+                self.report(Event::Began(CStr::from_ptr(sql).to_bytes()));
+            }
             if self.relies_on_request.get()
                 && !TransactionTracker::is_rollback(CStr::from_ptr(sql).to_bytes())
                 && !self.admits_pending_reads()
@@ -418,7 +418,7 @@ impl Hooks {
 
     /// Whether the transaction may go on with its pending commits. Outside its request, this waits for them.
     fn admits_pending_reads(&self) -> bool {
-        let is_committing = self.transaction_tracker.borrow().is_committing();
+        let is_committing = self.transaction().is_committing();
         self.admits(|session| {
             session.check_request(self.request().as_ref())?;
             if is_committing && session.relies_on_request() {
@@ -449,8 +449,7 @@ impl Hooks {
         }
         // A temporary file does not know its connection, so it has left its failure on this thread.
         if temporary::take_failure() {
-            self.has_failed.set(true);
-            self.has_failed_write.set(true);
+            self.report(Event::FileFailed);
         }
         self.release_leaked_read_lock(statement);
         // SAFETY: see `Hooks`. The statement lives during its event.
@@ -461,7 +460,7 @@ impl Hooks {
             self.with_session(Session::on_violation);
         }
         // After a failure in an inner statement, the outer one still runs. Its end updates the tracker.
-        if !(self.has_failed.get() && self.is_inner(statement)) {
+        if !(self.has_failed_statement() && self.is_inner(statement)) {
             self.track_transaction();
         }
         self.maybe_note_pause(statement);
@@ -515,14 +514,7 @@ impl Hooks {
 
     /// Updates the tracker after a statement, and opens a stand-in if a failure has ended the transaction.
     fn track_transaction(&self) {
-        let stand_in = self.transaction_tracker.borrow_mut().after(self.is_in_transaction(), self.has_failed.take());
-        self.run_text(stand_in.as_deref());
-    }
-
-    fn run_text(&self, sql: Option<&str>) {
-        if let Some(Ok(sql)) = sql.map(CString::new) {
-            self.run(&sql);
-        }
+        self.report(Event::Ended { is_open: self.is_in_transaction() });
     }
 
     pub fn is_in_transaction(&self) -> bool {

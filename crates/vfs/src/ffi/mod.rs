@@ -62,6 +62,7 @@ mod private_fields;
 mod refusals;
 mod two_files;
 mod veto;
+mod veto_state;
 mod vfs;
 mod wal_answers;
 

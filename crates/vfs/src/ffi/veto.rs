@@ -42,10 +42,7 @@ use slimcluster::log;
 use super::Handle;
 use super::owner::statements;
 use super::private_fields::{Callbacks, find_result_code};
-
-/// The handler would slow a scan by up to a half. So it gets a long interval, which switches it off for the rest of the
-/// step, after this many instructions without a row.
-const CALLS_MAX: u32 = 2_000;
+use super::veto_state::{Interval, Pace, Plan, Watch};
 
 const NO_RESULT_CODE: &str = "this SQLite hides the result code of a statement, so after a duplicate key, other \
                               connections may miss that row until the transaction has ended";
@@ -55,19 +52,9 @@ static CALLBACKS: OnceLock<Callbacks> = OnceLock::new();
 
 pub(super) struct Veto {
     connection: *mut sqlite3,
-    /// The write outside a transaction that runs now.
-    watched: Cell<*mut sqlite3_stmt>,
-    /// The watched statement must fail at the next opportunity.
-    is_requested: Cell<bool>,
-    /// The running write, if its step began without the handler.
-    unplanned: Cell<*mut sqlite3_stmt>,
-    /// The next lock must answer `SQLITE_SCHEMA`, so that the step begins again with the handler.
-    must_restart: Cell<bool>,
-    /// SQLite has called the handler for the running write, and will call it again.
-    was_called: Cell<bool>,
-    /// The calls until the handler gets a long interval. 0 while it does not count.
-    calls_left: Cell<u32>,
-    has_long_interval: Cell<bool>,
+    watch: Cell<Watch<*mut sqlite3_stmt>>,
+    plan: Cell<Plan<*mut sqlite3_stmt>>,
+    pace: Cell<Pace>,
 }
 
 /// The places at which a connection stores its callbacks. `None` if the veto does not work with this SQLite.
@@ -87,12 +74,13 @@ pub(super) fn probe_linked_sqlite() {
                 log!(WARN, "{NO_RESULT_CODE}");
             }
             let callbacks = Callbacks::find(handle.0)?;
-            veto.set_interval(1);
+            veto.set_interval(Interval::Short);
             let is_vetoed = |sql: &CStr| {
-                sqlite3_prepare_v2(handle.0, sql.as_ptr(), -1, veto.watched.as_ptr(), ptr::null_mut());
-                veto.is_requested.set(true);
-                let error = handle.check(sqlite3_step(veto.watched.get()));
-                sqlite3_finalize(veto.watched.get());
+                let mut statement = ptr::null_mut();
+                sqlite3_prepare_v2(handle.0, sql.as_ptr(), -1, &raw mut statement, ptr::null_mut());
+                veto.fail_row(statement);
+                let error = handle.check(sqlite3_step(statement));
+                sqlite3_finalize(statement);
                 error.is_err_and(|error| error.code == SQLITE_INTERRUPT && error.message == "interrupted")
             };
             // The two moments of a veto: after a row, and after a statement has failed on a duplicate key.
@@ -112,64 +100,55 @@ pub(super) fn probe_linked_sqlite() {
 /// All methods run within calls of the connection, which outlives them.
 impl Veto {
     pub fn new(connection: *mut sqlite3) -> Self {
-        Veto {
-            connection,
-            watched: Cell::default(),
-            is_requested: false.into(),
-            unplanned: Cell::default(),
-            must_restart: false.into(),
-            was_called: false.into(),
-            calls_left: 0.into(),
-            has_long_interval: false.into(),
-        }
+        Veto { connection, watch: Watch::Idle.into(), plan: Plan::Planned.into(), pace: Cell::default() }
     }
 
     /// Sets the handler, unless the program has its own. This value must not move afterwards.
     pub fn arm(&self) {
+        let was_long = self.pace.replace(self.pace.get().with_interval(Interval::Short)).interval == Interval::Long;
         // Either no handler is set, or it is ours and needs the short interval back.
-        if self.handler() == Some(0) || self.has_long_interval.take() && self.is_armed() {
-            self.set_interval(1);
+        if self.handler() == Some(0) || was_long && self.is_armed() {
+            self.set_interval(Interval::Short);
         }
     }
 
     /// Whether SQLite should call the handler in the running step. A lock comes before the first call, so `was_called`
     /// cannot tell that yet.
     pub fn is_planned(&self) -> bool {
-        self.is_armed() && self.unplanned.get().is_null()
+        self.is_armed() && self.plan.get() == Plan::Planned
     }
 
     pub fn was_called(&self) -> bool {
-        self.was_called.get()
+        self.pace.get().was_called
     }
 
     /// The first step of a write begins. `needs_veto` says that it returns rows outside a transaction.
     pub fn on_write(&self, statement: *mut sqlite3_stmt, needs_veto: bool) {
-        self.was_called.set(false);
+        self.pace.update(Pace::with_new_write);
         let was_armed = self.is_armed();
-        self.unplanned.set(if was_armed { ptr::null_mut() } else { statement });
+        // A handler that is set only now comes too late for the running step.
         self.arm();
-        // The handler was set only now, too late for the running step.
-        self.must_restart.set(needs_veto && !was_armed && self.is_armed());
+        self.plan.set(Plan::of_write(statement, was_armed, needs_veto && self.is_armed()));
     }
 
     /// Whether the present lock must answer `SQLITE_SCHEMA`. It is true only once.
     pub fn take_restart(&self) -> bool {
-        self.must_restart.take()
+        matches!(self.plan.replace(self.plan.get().restarted()), Plan::MustRestart(_))
     }
 
     fn is_armed(&self) -> bool {
-        self.handler() == Some(on_progress as *const () as usize) && !self.has_long_interval.get()
+        self.handler() == Some(on_progress as *const () as usize) && self.pace.get().interval == Interval::Short
     }
 
     /// Chooses the statement that a veto would fail.
     pub fn watch(&self, statement: *mut sqlite3_stmt) {
-        self.watched.set(statement);
+        self.watch.update(|watch| watch.watch(statement));
     }
 
     /// Makes the present step of the watched statement fail. Returns false if there is none.
     pub fn request(&self) -> bool {
-        self.is_requested.set(!self.watched.get().is_null());
-        self.is_requested.get()
+        self.watch.update(Watch::request);
+        self.watch.get() != Watch::Idle
     }
 
     /// Turns the row that this statement is about to return into an error.
@@ -180,19 +159,13 @@ impl Veto {
 
     /// A statement begins, or has a row. The count towards the long interval starts again.
     pub fn on_step(&self) {
-        self.calls_left.set(CALLS_MAX);
+        self.pace.update(Pace::stepped);
     }
 
     pub fn on_end(&self, statement: *mut sqlite3_stmt) {
-        self.calls_left.set(0);
-        if self.unplanned.get() == statement {
-            self.unplanned.take();
-            self.must_restart.take();
-        }
-        if self.watched.get() == statement {
-            self.watched.take();
-            self.is_requested.take();
-        }
+        self.pace.update(Pace::ended);
+        self.plan.update(|plan| plan.ended(statement));
+        self.watch.update(|watch| watch.ended(statement));
         self.arm();
     }
 
@@ -202,8 +175,9 @@ impl Veto {
         callbacks().map(|callbacks| unsafe { callbacks.progress.read(self.connection) })
     }
 
-    fn set_interval(&self, instructions: c_int) {
-        self.has_long_interval.set(instructions > 1);
+    fn set_interval(&self, interval: Interval) {
+        self.pace.update(|pace| pace.with_interval(interval));
+        let instructions = if interval == Interval::Short { 1 } else { c_int::MAX };
         let this = ptr::from_ref(self).cast_mut().cast();
         // SAFETY: see above.
         unsafe { sqlite3_progress_handler(self.connection, instructions, Some(on_progress), this) };
@@ -211,13 +185,12 @@ impl Veto {
 
     /// Returns true to interrupt, once the watched statement has its row or has halted.
     #[cold]
-    fn fire(&self) -> bool {
-        let statement = self.watched.get();
+    fn fire(&self, statement: *mut sqlite3_stmt) -> bool {
         // SAFETY: the statement is in the list of the connection. SQLite has halted it before the reset.
         unsafe {
             // The program has finalized the watched statement meanwhile.
             if statements(self.connection).all(|known| known != statement) {
-                self.is_requested.take();
+                self.watch.update(Watch::served);
                 return false;
             }
             let has_halted = sqlite3_stmt_busy(statement) == 0;
@@ -225,7 +198,7 @@ impl Veto {
             if !has_halted && sqlite3_data_count(statement) == 0 {
                 return false;
             }
-            self.is_requested.take();
+            self.watch.update(Watch::served);
             // Otherwise the message would stay, such as "UNIQUE constraint failed". SQLite's documents forbid this
             // call here, but nothing else erases a message. The probe checks that it works.
             if has_halted {
@@ -240,17 +213,13 @@ impl Veto {
 unsafe extern "C" fn on_progress(veto: *mut c_void) -> c_int {
     // SAFETY: `set_interval` has passed this value.
     let veto = unsafe { &*veto.cast::<Veto>() };
-    if veto.is_requested.get() {
-        return veto.fire().into();
+    let watch = veto.watch.get();
+    if let Watch::Requested(statement) = watch {
+        return veto.fire(statement).into();
     }
-    let calls_left = veto.calls_left.replace(veto.calls_left.get().saturating_sub(1));
-    veto.was_called.set(!veto.has_long_interval.get());
-    if veto.has_long_interval.get() {
-        // The running step has just planned its next call by the long interval. Later steps get the short one.
-        veto.set_interval(1);
-    } else if calls_left == 1 && veto.watched.get().is_null() {
-        // This step has run for `CALLS_MAX` instructions without a row, and no write needs the veto.
-        veto.set_interval(c_int::MAX);
+    let pace = veto.pace.get().called(watch != Watch::Idle);
+    if veto.pace.replace(pace).interval != pace.interval {
+        veto.set_interval(pace.interval);
     }
     0
 }

@@ -55,11 +55,12 @@
 //! commits after its last row.
 //!
 //! Reading order: `session`, `writing`, `proof`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
-//! `migrations`, `same_schema`, `schema_watch`, `page_file`, `preload`, `zero_copy`, `journal`, `temporary`,
-//! `direct_file`.
+//! `failures`, `migrations`, `same_schema`, `schema_watch`, `page_file`, `preload`, `zero_copy`, `journal`,
+//! `temporary`, `direct_file`.
 
 mod busy_handler;
 mod direct_file;
+mod failures;
 mod journal;
 mod migrations;
 mod page_file;
@@ -78,6 +79,7 @@ mod zero_copy;
 
 pub(crate) use busy_handler::defer_sleep;
 pub use direct_file::{DirectFile, Entered};
+pub(crate) use failures::{Event, Failures};
 pub(crate) use journal::Journal;
 pub(crate) use migrations::{ExplicitLockGuard, Migrations};
 pub(crate) use page_file::Header;

@@ -5,10 +5,10 @@
 //! connection gets a *stand-in*: a new, empty transaction with the same savepoints. Its statements and its commit fail,
 //! and its rollback works.
 //!
-//! `ffi/hooks.rs` reports each statement from SQLite's trace hook, and runs the SQL that this file returns. If the
+//! `failures.rs` passes on each statement from SQLite's trace hook, and the SQL that this file returns. If the
 //! program has set its own trace hook, the savepoints are unknown, and the driver may already have seen that SQLite has
 //! no transaction. Such a transaction gets no stand-in, and is only *lost*: reads work, and writes fail until the
-//! program ends it, or until a timeout in the hooks.
+//! program ends it, or until a timeout.
 
 use super::statement::without_comments;
 
