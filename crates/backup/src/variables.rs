@@ -14,7 +14,8 @@ pub const TARGET: Variable<String> = Variable::new(
     "Writes scheduled backups to this backup target: a directory that all nodes share, or s3://BUCKET/PREFIX. \
      Needs the backup key in SLIMCLUSTER_BACKUP_KEY or --backup-key-file.",
     as_given,
-);
+)
+.shown_as("TARGET");
 /// `SLIMCLUSTER_BACKUP_KEY`.
 pub const KEY: Variable<String> = Variable::new(
     "SLIMCLUSTER_BACKUP_KEY",
@@ -26,34 +27,39 @@ pub const KEY_FILE: Variable<String> = Variable::new(
     "SLIMCLUSTER_BACKUP_KEY_FILE",
     "A file that contains the backup key, which encrypts the backups.",
     as_given,
-);
+)
+.shown_as("FILE");
 /// `SLIMCLUSTER_BACKUP_SCHEDULE`.
 pub const SCHEDULE: Variable<String> = Variable::new(
     "SLIMCLUSTER_BACKUP_SCHEDULE",
     "The backup schedule, as a cron expression; \"0 3 * * *\" (daily at 03:00 UTC) by default.",
     as_given,
-);
+)
+.shown_as("CRON");
 /// `SLIMCLUSTER_BACKUP_KEEP`.
 pub const KEEP: Variable<String> = Variable::new(
     "SLIMCLUSTER_BACKUP_KEEP",
     "The backup retention: the number of scheduled backups to keep, or how long to keep hourly, daily and weekly \
      backups; 24h,7d,4w by default.",
     as_given,
-);
+)
+.shown_as("N");
 /// `SLIMCLUSTER_BACKUP_LOG`.
 pub const LOG: Variable<Duration> = Variable::new(
     "SLIMCLUSTER_BACKUP_LOG",
     "Enables point-in-time recovery for this period, such as 7d, by also shipping the Raft log to the backup \
      target about every second.",
     recovery_window,
-);
+)
+.shown_as("TIME");
 /// `SLIMCLUSTER_BACKUP_RESTORE_AFTER`.
 pub const RESTORE_AFTER: Variable<Duration> = Variable::new(
     "SLIMCLUSTER_BACKUP_RESTORE_AFTER",
     "Enables automatic restore. If all nodes start without data, they restore the latest state from the backup \
      target once no leader has written a heartbeat there for this time, such as 60s.",
     settings::duration,
-);
+)
+.shown_as("TIME");
 /// `SLIMCLUSTER_BACKUP_START_EMPTY`.
 pub const START_EMPTY: Variable<bool> = Variable::new(
     "SLIMCLUSTER_BACKUP_START_EMPTY",

@@ -3,80 +3,93 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Arg, Args};
 use slimcluster::StartError;
 use slimcluster::internal::unless_empty;
-use slimcluster::settings;
+use slimcluster::settings::{self, Variable};
 use slimcluster_etcd::{Endpoint, ImportError, Imported, Server, ServerBuilder};
+use slimcluster_options::Options;
+use slimcluster_options::internal::{filled_argument, lookup};
 
 use crate::node::Failure;
 use crate::values;
 
-// The variables of the options below.
-pub const ADDRESS: &str = "SLIMCLUSTER_ETCD";
-pub const ADVERTISE: &str = "SLIMCLUSTER_ETCD_ADVERTISE";
-pub const CERT: &str = "SLIMCLUSTER_ETCD_CERT";
-pub const KEY: &str = "SLIMCLUSTER_ETCD_KEY";
-pub const CLIENT_CA: &str = "SLIMCLUSTER_ETCD_CLIENT_CA";
-pub const USER: &str = "SLIMCLUSTER_ETCD_USER";
-pub const BYTES_MAX: &str = "SLIMCLUSTER_ETCD_BYTES_MAX";
+pub const ADDRESS: Variable<String> = Variable::new(
+    "SLIMCLUSTER_ETCD",
+    "Serves the etcd v3 API at this address, such as 127.0.0.1:2379.",
+    settings::text,
+)
+.shown_as("ADDRESS:PORT");
+pub const ADVERTISE: Variable<String> = Variable::new(
+    "SLIMCLUSTER_ETCD_ADVERTISE",
+    "The URL at which etcd clients reach this node, if it differs from the --etcd address.",
+    as_given,
+)
+.shown_as("URL");
+pub const CERT: Variable<PathBuf> =
+    file("SLIMCLUSTER_ETCD_CERT", "Enables TLS for etcd clients, with the certificate chain in this PEM file.");
+pub const KEY: Variable<PathBuf> = file("SLIMCLUSTER_ETCD_KEY", "The private key for --etcd-cert.");
+pub const CLIENT_CA: Variable<PathBuf> = file(
+    "SLIMCLUSTER_ETCD_CLIENT_CA",
+    "Requires etcd clients to present a certificate signed by a CA in this file (mutual TLS).",
+);
+pub const USER: Variable<String> = Variable::new(
+    "SLIMCLUSTER_ETCD_USER",
+    "Requires etcd clients to log in with this user name and password. Prefer the environment variable, because other \
+     users of this host can see command lines.",
+    as_given,
+)
+.shown_as("NAME:PASSWORD");
+pub const BYTES_MAX: Variable<u64> = Variable::new(
+    "SLIMCLUSTER_ETCD_BYTES_MAX",
+    "The memory limit for etcd keys, their history and leases; 1GiB by default.",
+    settings::bytes,
+)
+.shown_as("N");
 
-#[derive(Args)]
-#[command(next_help_heading = "Clients of etcd")]
-pub struct EtcdOptions {
-    /// Serves the etcd v3 API at this address, such as 127.0.0.1:2379.
-    #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty(ADDRESS), value_parser = settings::text)]
-    etcd: Option<String>,
-    /// The URL at which etcd clients reach this node, if it differs from the --etcd address.
-    #[arg(long, value_name = "URL", env = unless_empty(ADVERTISE), requires = "etcd")]
-    etcd_advertise: Option<String>,
-    /// Enables TLS for etcd clients, with the certificate chain in this PEM file.
-    #[arg(long, value_name = "FILE", env = unless_empty(CERT), value_parser = values::path())]
-    #[arg(requires_all = ["etcd", "etcd_key"])]
-    etcd_cert: Option<PathBuf>,
-    /// The private key for --etcd-cert.
-    #[arg(long, value_name = "FILE", env = unless_empty(KEY), value_parser = values::path())]
-    #[arg(requires = "etcd_cert")]
-    etcd_key: Option<PathBuf>,
-    /// Requires etcd clients to present a certificate signed by a CA in this file (mutual TLS).
-    #[arg(long, value_name = "FILE", env = unless_empty(CLIENT_CA), value_parser = values::path())]
-    #[arg(requires = "etcd_cert")]
-    etcd_client_ca: Option<PathBuf>,
-    /// Requires etcd clients to log in with this user name and password. Prefer the environment variable, because other
-    /// users of this host can see command lines.
-    #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty(USER), hide_env_values = true)]
-    #[arg(requires = "etcd")]
-    etcd_user: Option<String>,
-    /// The memory limit for etcd keys, their history and leases; 1GiB by default.
-    #[arg(long, value_name = "N", env = unless_empty(BYTES_MAX), value_parser = settings::bytes)]
-    #[arg(requires = "etcd")]
-    etcd_bytes_max: Option<u64>,
+const fn file(name: &'static str, help: &'static str) -> Variable<PathBuf> {
+    Variable::new(name, help, |text| settings::path(text)).shown_as("FILE")
 }
 
-impl EtcdOptions {
-    /// Opens the etcd port, if one is configured. A node that `requires_token` must not offer etcd without
-    /// authentication.
-    pub fn bind(self, requires_token: bool) -> Result<Option<Server>, StartError> {
-        let Some(address) = self.etcd else { return Ok(None) };
-        let mut builder = Server::builder(address);
-        // Each `fold` calls the builder's method only if the option was given.
-        builder = self.etcd_advertise.into_iter().fold(builder, ServerBuilder::advertise);
-        builder = self.etcd_client_ca.into_iter().fold(builder, ServerBuilder::client_ca);
-        builder = self.etcd_bytes_max.into_iter().fold(builder, ServerBuilder::bytes_max);
-        if let Some((certificate, key)) = self.etcd_cert.zip(self.etcd_key) {
-            builder = builder.tls(certificate, key);
-        }
-        if let Some(user) = &self.etcd_user {
-            let missing = |remedy| StartError::Missing { variable: "the password in --etcd-user", remedy };
-            let (name, password) = credentials(user).map_err(missing)?;
-            builder = builder.user(name, password);
-        }
-        let server = builder.bind()?;
-        if requires_token {
-            server.check_authentication()?;
-        }
-        Ok(Some(server))
+fn as_given(text: &str) -> Result<String, String> {
+    Ok(text.to_owned())
+}
+
+pub fn arguments() -> [Arg; 7] {
+    [
+        filled_argument(&ADDRESS),
+        filled_argument(&ADVERTISE).requires("etcd"),
+        filled_argument(&CERT).requires_all(["etcd", "etcd_key"]),
+        filled_argument(&KEY).requires("etcd_cert"),
+        filled_argument(&CLIENT_CA).requires("etcd_cert"),
+        filled_argument(&USER).hide_env_values(true).requires("etcd"),
+        filled_argument(&BYTES_MAX).requires("etcd"),
+    ]
+    .map(|argument| argument.help_heading("Clients of etcd"))
+}
+
+/// Opens the etcd port, if one is configured. A node that `requires_token` must not offer etcd without authentication.
+pub fn bind(options: &Options, requires_token: bool) -> Result<Option<Server>, StartError> {
+    let lookup = lookup(options);
+    let Some(address) = ADDRESS.read(lookup)? else { return Ok(None) };
+    let mut builder = Server::builder(address);
+    // Each `fold` calls the builder's method only if the option was given.
+    builder = ADVERTISE.read(lookup)?.into_iter().fold(builder, ServerBuilder::advertise);
+    builder = CLIENT_CA.read(lookup)?.into_iter().fold(builder, ServerBuilder::client_ca);
+    builder = BYTES_MAX.read(lookup)?.into_iter().fold(builder, ServerBuilder::bytes_max);
+    if let Some((certificate, key)) = CERT.read(lookup)?.zip(KEY.read(lookup)?) {
+        builder = builder.tls(certificate, key);
     }
+    if let Some(user) = USER.read(lookup)? {
+        let missing = |remedy| StartError::Missing { variable: "the password in --etcd-user", remedy };
+        let (name, password) = credentials(&user).map_err(missing)?;
+        builder = builder.user(name, password);
+    }
+    let server = builder.bind()?;
+    if requires_token {
+        server.check_authentication()?;
+    }
+    Ok(Some(server))
 }
 
 #[derive(Args)]
@@ -109,7 +122,7 @@ pub struct ImportOptions {
     #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "to_cert")]
     to_key: Option<PathBuf>,
     /// The user name and password for the destination, as set by the agent's --etcd-user.
-    #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty(USER), hide_env_values = true)]
+    #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty(USER.name), hide_env_values = true)]
     to_user: Option<String>,
 }
 

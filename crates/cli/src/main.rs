@@ -63,14 +63,8 @@ const EXIT_OUTCOME_UNKNOWN: u8 = 3;
 enum Command {
     /// Runs a standalone node that serves a key-value store, watches, locks, queues and SQL over HTTP, for services
     /// that are not written in Rust.
-    Agent {
-        #[command(flatten)]
-        options: Box<Options>,
-        #[command(flatten)]
-        own: Box<agent::AgentOptions>,
-        #[command(flatten)]
-        etcd: Box<etcd::EtcdOptions>,
-    },
+    #[command(args = agent::arguments())]
+    Agent(Options),
     /// Copies the keys and leases of a running etcd into a cluster of agents that run with --etcd. Stop all writes to
     /// the source etcd first.
     ImportEtcd(Box<etcd::ImportOptions>),
@@ -186,14 +180,12 @@ fn wait_for_addresses(given: &ArgMatches) {
     }
 }
 
-/// `given` has the raw arguments of the subcommand, which `doctor` parses again.
+/// `given` has the raw arguments of the subcommand, for `agent` and `doctor`.
 fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Cluster(command) => return run_on_cluster(command),
         Command::Dev(options) => return Ok(dev::run(options)?),
-        Command::Agent { options, own, etcd } => {
-            return Ok(options.serve(|options| agent::serve(options, *own, *etcd)));
-        }
+        Command::Agent(options) => return Ok(agent::all_options(options, given).serve(agent::serve)),
         Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
         Command::Doctor(args) => return Ok(doctor::examine(&args, given)),
         // This subcommand prints its output itself, so no text is left.

@@ -1,7 +1,6 @@
 //! Rewords start errors for a command line. The library names a setting by its environment variable, such as
 //! `SLIMCLUSTER_SEEDS`, but a user who typed `--seeds` needs to read that.
 
-use clap::{Args as _, Command};
 use slimcluster::{StartError, settings};
 
 use crate::Options;
@@ -30,7 +29,6 @@ fn option_for(variable: &str) -> Option<String> {
     let is_typed = std::env::args_os().any(|argument| argument.to_string_lossy().split('=').next() == Some(&option));
     // `clean` strips white space and quotes. A variable with nothing else counts as not set.
     let is_set = std::env::var_os(variable).is_some_and(|value| !settings::clean(&value.to_string_lossy()).is_empty());
-    // Build clap's description of `Options`, only to look the option up.
-    let exists = Options::augment_args(Command::new("")).get_arguments().any(|known| known.get_long() == Some(&long));
+    let exists = Options::arguments().iter().any(|known| known.get_long() == Some(&long));
     (is_typed || exists && !is_set).then_some(option)
 }

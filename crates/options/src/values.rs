@@ -1,5 +1,4 @@
-//! Adapts the value parsers of `slimcluster::settings` to clap, so that an option accepts the same texts as its
-//! environment variable.
+//! Lets clap accept and refuse values as the library does for a variable.
 
 use std::ffi::OsStr;
 
@@ -24,16 +23,6 @@ impl TypedValueParser for Words {
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         Some(Box::new(self.0.iter().map(PossibleValue::new)))
     }
-}
-
-/// Parses the path of the data directory.
-pub(crate) fn data(text: &str) -> Result<String, String> {
-    settings::path(text)?.into_os_string().into_string().map_err(|path| format!("{path:?} is not UTF-8"))
-}
-
-/// Parses a time such as `60s` into a number of seconds.
-pub(crate) fn seconds(text: &str) -> Result<f64, String> {
-    settings::duration(text).map(|time| time.as_secs_f64())
 }
 
 /// Clap names only the option of a wrong value. This names the variable instead, if the value has come from there.

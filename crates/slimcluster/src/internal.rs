@@ -22,7 +22,7 @@ pub use crate::memory::ElasticCache;
 pub use crate::metrics::table::with_hidden_rows;
 pub use crate::services::LimitWarning;
 pub use crate::services::tasks::{PushedJobs, UnfinishedJob, schedule_jobs};
-pub use crate::settings::values::{host_name, keys, keys_in, memory, text_in, unless_empty};
+pub use crate::settings::values::{keys, keys_in, memory, text_in, unless_empty};
 pub use crate::status::condition::sql_writes;
 pub use crate::storage::restore::StagedRestore;
 #[cfg(feature = "contract")]

@@ -80,8 +80,8 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
     let (output, mut receiver) = mpsc::channel(OUTPUT_LINES_MAX);
     let partitioned = watch::Sender::new(Vec::new());
     let count = usize::from(options.nodes);
-    // Each node needs three ports beside HTTP: its node port for Raft and gossip, the relay (proxy) through which the
-    // others reach that port, and its port for operators.
+    // Each node needs three ports beside HTTP: its cluster port for Raft and gossip, the relay (proxy) through which
+    // the others reach that port, and its port for operators.
     let ports = free_ports(3 * count)?;
     let (ports, others) = ports.split_at(count);
     let (relays, ops) = others.split_at(count);

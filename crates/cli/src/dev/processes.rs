@@ -44,7 +44,7 @@ pub struct Ports {
 /// One node of the program.
 pub struct NodeProcess {
     pub name: String,
-    /// The node port, for Raft and gossip.
+    /// The cluster port, for Raft and gossip.
     pub port: u16,
     pub http: SocketAddr,
     /// A program with its own HTTP server may serve the routes for operators here.

@@ -1,5 +1,5 @@
-//! A TCP and UDP proxy in front of each node port of `slimcluster dev`. The nodes reach each other only through these
-//! relays, so dropping a node's traffic here simulates a network partition, without root or firewall rules.
+//! A TCP and UDP proxy in front of each cluster port of `slimcluster dev`. The nodes reach each other only through
+//! these relays, so dropping a node's traffic here simulates a network partition, without root or firewall rules.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +15,7 @@ const DATAGRAM_BYTES_MAX: usize = 65_536;
 /// The ports of the nodes that are cut off.
 pub type Partitioned = watch::Sender<Vec<u16>>;
 
-/// Starts a relay for each node: the address at which others reach it, and its node port.
+/// Starts a relay for each node: the address at which others reach it, and its cluster port.
 pub async fn start(nodes: &[(SocketAddr, u16)], partitioned: &Partitioned) -> io::Result<()> {
     let mut sockets = Vec::new();
     for (address, port) in nodes {

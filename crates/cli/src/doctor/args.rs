@@ -5,13 +5,14 @@
 
 use std::ffi::OsString;
 
-use clap::builder::{FalseyValueParser, OsStringValueParser, Resettable::Reset};
+use clap::builder::{OsStringValueParser, Resettable::Reset};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory as _, Parser as _};
+use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches as _};
+use slimcluster_options::Options;
 use slimcluster_options::internal::explained;
 
 use crate::node::Node;
-use crate::{Arguments, Command};
+use crate::{Arguments, agent};
 
 /// Pass the options that the node will have. They are also read from the node's environment variables.
 #[derive(Args)]
@@ -35,13 +36,7 @@ fn options_of_the_agent() -> Vec<Arg> {
 /// Removes the validation from an option, so that a wrong or missing value does not end the command.
 fn lenient(option: Arg) -> Arg {
     let option = option.required(false).required_unless_present(Reset).requires(Reset).conflicts_with(Reset);
-    match option.get_id().as_str() {
-        // Seeds may be given several times.
-        "seeds" => option.value_parser(OsStringValueParser::new()).action(ArgAction::Append),
-        _ if option.get_action().takes_values() => option.value_parser(OsStringValueParser::new()),
-        // A flag can come from an environment variable. This parser accepts any text there.
-        _ => option.value_parser(FalseyValueParser::new()),
-    }
+    option.value_parser(OsStringValueParser::new())
 }
 
 /// The required options that were not given, each with a placeholder value.
@@ -55,7 +50,7 @@ pub(super) fn placeholders(given: &ArgMatches) -> Vec<(&'static str, &'static st
 }
 
 /// Parses the doctor's command line as that of an agent.
-pub(super) fn parse_as_agent(given: &ArgMatches) -> Result<Command, String> {
+pub(super) fn parse_as_agent(given: &ArgMatches) -> Result<Options, String> {
     let mut line: Vec<OsString> = vec!["slimcluster".into(), "agent".into()];
     line.extend(placeholders(given).iter().map(|(option, value)| format!("--{option}={value}").into()));
     for option in options_of_the_agent() {
@@ -72,7 +67,11 @@ pub(super) fn parse_as_agent(given: &ArgMatches) -> Result<Command, String> {
         }
         line.push(word);
     }
-    Arguments::try_parse_from(line).map(|arguments| arguments.command).map_err(|error| {
+    let parsed = Arguments::command().try_get_matches_from(line).and_then(|matches| {
+        let given = matches.subcommand_matches("agent").unwrap_or(&matches);
+        Ok(agent::all_options(Options::from_arg_matches(given)?, given))
+    });
+    parsed.map_err(|error| {
         // Keep only the first paragraph of the message that the agent would print, as one line.
         let text = explained(error, &Arguments::command()).to_string();
         let problem = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());

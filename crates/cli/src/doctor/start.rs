@@ -6,17 +6,17 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
-use slimcluster::{ClusterBuilder, StartError, settings};
+use slimcluster::settings::{self, variables};
+use slimcluster::{ClusterBuilder, StartError};
 use slimcluster_backup::{BackupError, Backups};
 use slimcluster_options::Options;
-use slimcluster_options::internal::with_options;
+use slimcluster_options::internal::{lookup, with_options};
 use slimcluster_wal::file_system::{Caveat, caveat};
 
 use super::args::{DoctorArgs, parse_as_agent, placeholders};
 use super::report::Report;
 use super::{data, host};
-use crate::Command;
-use crate::agent::{explain_etcd_error, with_variable_name};
+use crate::agent::{self, explain_etcd_error, with_variable_name};
 
 pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
     let mut report = Report::default();
@@ -60,23 +60,24 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
 /// Returns the cluster ids whose data the node opens, or why it refuses its settings.
 #[tokio::main(flavor = "current_thread")]
 async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, String> {
-    let Command::Agent { options, own: agent_options, etcd } = parse_as_agent(given)? else { return Ok(Vec::new()) };
+    let options = parse_as_agent(given)?;
     // These ports stay bound to the end, because two options may name the same one.
     let http = std::net::TcpListener::bind(slimcluster::internal::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
-    let etcd = etcd.bind(agent_options.requires_token()).map_err(explain_etcd_error).transpose();
+    let requires_token = agent::requires_token(&options).map_err(error_text)?;
+    let etcd = crate::etcd::bind(&options, requires_token).map_err(explain_etcd_error).transpose();
     if let Some(etcd) = &etcd {
         report.add("etcd", etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(with_options));
     }
-    if let Some(backups) = agent_options.backups().map_err(error_text)? {
+    if let Some(backups) = agent::backups(&options).map_err(error_text)? {
         report.add("backups", last_backup(&backups).await.map_err(|error| error.to_string()));
         report.note(
             "service",
             "an agent makes backups by itself, but your own program must call slimcluster_backup::start".to_owned(),
         );
     }
-    let builder = agent_options.builder(&options).map_err(error_text)?;
+    let (builder, _) = agent::builder(&options).map_err(error_text)?;
     rehearse(builder, &options, report).await.map_err(error_text)
 }
 
@@ -95,12 +96,14 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
     report.add("settings", Ok("a node accepts these settings".to_owned()));
     // This fails if even an empty node would be near its memory limit.
     report.add("memory", rehearsal.memory);
-    let protocols = if options.transport == "quic" { "UDP" } else { "TCP and UDP" };
+    let protocols =
+        if variables::TRANSPORT.read(lookup(options))?.as_deref() == Some("quic") { "UDP" } else { "TCP and UDP" };
     match rehearsal.bound {
         Ok(address) => report.add("ports", Ok(format!("{address} is free for {protocols}"))),
         // A node joins its multicast group after it has bound its port. So the port itself is fine.
         Err(StartError::Address { address, problem }) if is_multicast(&address) => {
-            report.add("ports", Ok(format!("port {} is free for {protocols}", options.port)));
+            let port = lookup(options)(variables::PORT.name).unwrap_or_default();
+            report.add("ports", Ok(format!("port {port} is free for {protocols}")));
             report.add("multicast", Err(format!("{address} does not work here: {problem}")));
         }
         Err(StartError::Address { address, problem }) => {

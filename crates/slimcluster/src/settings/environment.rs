@@ -12,7 +12,7 @@ use super::builder::{ClusterBuilder, check_http};
 use super::consensus::Raft;
 use super::deployment::Deployment;
 use super::known_variables::{BACKUP, BACKUP_KEYS};
-use super::node::PORT_DEFAULT;
+
 use super::serialization::Serialization;
 use super::variables::*;
 use super::{development, timing, values};
@@ -253,7 +253,6 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
     address.filter(|group: &SocketAddr| group.ip().is_multicast()).ok_or_else(wrong)
 }
 
-const BIND_DEFAULT: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;
 

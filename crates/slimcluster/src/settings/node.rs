@@ -12,6 +12,7 @@ use super::consensus::Raft;
 use super::membership::{Membership, Swim};
 use super::request_timeout::{REQUEST_TIMEOUT_DEFAULT, RequestTimeout};
 use super::serialization::Serialization;
+use super::variables::PORT_DEFAULT;
 use crate::base::time::Time;
 use crate::discovery::{Discover, Seeds};
 use crate::storage::Storage;
@@ -128,5 +129,3 @@ impl Default for PlugIns {
         PlugIns { transport: Arc::new(IpTransport::port(PORT_DEFAULT)), storage: None, discovery: Vec::new() }
     }
 }
-
-pub(super) const PORT_DEFAULT: u16 = 60001;

@@ -33,7 +33,7 @@ pub fn unless_empty(name: &'static str) -> Option<&'static str> {
 }
 
 /// The name of this host, which is the default name of a node.
-pub fn host_name() -> Option<String> {
+pub(super) fn host_name() -> Option<String> {
     let name = crate::os::host::name()?;
     let name = name.trim();
     (!name.is_empty()).then(|| name.to_owned())

@@ -24,13 +24,33 @@ pub struct Variable<T> {
     /// Parses a value. Its error is the remedy, such as "give true or false". A parser of your own should begin with
     /// [`clean`](super::clean), so that it ignores white space and quotes like ours.
     pub parse: fn(&str) -> Result<T, String>,
+    /// What stands for the value in the help of a command line, such as `DIR`. An option without one is a switch.
+    pub placeholder: Option<&'static str>,
+    /// The text that a command line uses if it gets none. [`Variable::read`] ignores it.
+    pub default: Option<&'static str>,
+    /// The allowed values, if they are a few words.
+    pub words: &'static [&'static str],
     help: &'static str,
 }
 
 impl<T> Variable<T> {
     /// Declares a variable. An extension also lists its name in [`Extension::variables`](crate::Extension::variables).
     pub const fn new(name: &'static str, help: &'static str, parse: fn(&str) -> Result<T, String>) -> Self {
-        Variable { name, parse, help }
+        Variable { name, parse, placeholder: None, default: None, words: &[], help }
+    }
+
+    /// Sets the [`placeholder`](Variable::placeholder).
+    #[must_use]
+    pub const fn shown_as(self, placeholder: &'static str) -> Self {
+        Variable { placeholder: Some(placeholder), ..self }
+    }
+
+    pub(super) const fn or(self, default: &'static str) -> Self {
+        Variable { default: Some(default), ..self }
+    }
+
+    pub(super) const fn one_of(self, words: &'static [&'static str]) -> Self {
+        Variable { words, ..self }
     }
 
     /// The help for a command line, without the last full stop.
