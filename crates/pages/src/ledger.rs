@@ -56,6 +56,8 @@ impl Ledger {
 
     /// Returns whether the command is accepted.
     pub fn apply(&mut self, command: &Command) -> bool {
+        // A ledger from a disk or a peer may be wrong, which must cause no panic.
+        let was_consistent = cfg!(debug_assertions) && self.is_consistent();
         let writer = command.writer;
         let holder = self.holder();
         let is_holder = holder == Some(writer);
@@ -80,7 +82,14 @@ impl Ledger {
         }
         // Even a refused command shows that the holder lives, and so defeats a `Take` that is under way.
         self.activity += u64::from(is_holder || self.holder() != holder);
+        debug_assert!(!was_consistent || self.is_consistent(), "{self:?}");
         is_accepted
+    }
+
+    /// No writer is in the queue twice, and only a holder has staged blocks.
+    fn is_consistent(&self) -> bool {
+        let is_queued_once = self.queue.iter().enumerate().all(|(at, writer)| !self.queue[..at].contains(writer));
+        is_queued_once && (self.staged.is_none() || self.holder().is_some())
     }
 
     /// Queues a writer for the token, unless it is queued already.
@@ -275,6 +284,16 @@ mod tests {
             let chunk = Action::Stage { id, before, numbers: vec![number], blocks: vec![0; bytes].into() };
             let (verdict, changed) = after(writer, chunk);
             assert_eq!((verdict, changed.staged != ledger().staged), (is_accepted, is_accepted), "{case}");
+        }
+    }
+
+    #[test]
+    fn an_inconsistent_ledger_is_found_but_causes_no_panic() {
+        assert!(ledger().is_consistent());
+        for queue in [vec![1, 2, 1], vec![]] {
+            let mut wrong = Ledger { queue: queue.into_iter().map(WriterId).collect(), ..ledger() };
+            assert!(!wrong.is_consistent());
+            assert!(wrong.apply(&Command::new(WriterId(2), 1, Action::Ask)));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Deliberate bugs for mutation tests: each one must make a test fail (see `slimcluster_core::base::mutants`). They exist
-//! only with the feature `mutants`.
+//! Deliberate bugs for mutation tests: each one must make a test fail (see `slimcluster_core::base::mutants`). They
+//! exist only with the feature `mutants`.
 
 /// Whether this mutant is active on this thread.
 #[cfg(feature = "mutants")]

@@ -54,6 +54,8 @@ impl RunIndex {
             }
             // After a cut, truncated entries follow the live ones in this extent. Nothing may be appended after them.
             extent.sealed |= cut;
+            // The summary of the log has refused a gap before the record gets here.
+            debug_assert_eq!(extent.last.next(), record.first, "the extents must be contiguous");
             let room = extent.end - extent.offset < EXTENT_BYTES;
             if !extent.sealed && room && extent.segment == record.segment {
                 extent.last = record.last;
@@ -163,5 +165,14 @@ mod tests {
         assert_eq!(firsts(15, 100, 50), [10, 20]);
         assert_eq!(firsts(9, 100, 1000), [0u64; 0]);
         assert_eq!(firsts(50, 100, 1000), [0u64; 0]);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic = "contiguous"]
+    fn a_gap_is_found() {
+        let mut index = RunIndex::default();
+        index.splice(record(1, 0, 1, 2));
+        index.splice(record(1, 100, 4, 5));
     }
 }

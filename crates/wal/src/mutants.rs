@@ -1,5 +1,5 @@
-//! Deliberate bugs of the log, for mutation tests: each one must make a test fail (see `slimcluster_core::base::mutants`).
-//! They exist only with the feature `mutants`.
+//! Deliberate bugs of the log, for mutation tests: each one must make a test fail (see
+//! `slimcluster_core::base::mutants`). They exist only with the feature `mutants`.
 
 /// The deliberate bug of a store, if any. Without the feature, the struct is empty.
 #[derive(Clone, Copy, Debug, Default)]

@@ -59,8 +59,8 @@ pub enum RecordKind {
     /// Summarizes the log before this segment, as Protobuf (see `segment.rs`). It is the first record of each segment,
     /// and occurs nowhere else.
     Checkpoint = 1,
-    /// The body is one *run*: consecutive entries of one term, in the layout of `crates/core/src/log/run.rs`. The record
-    /// appends the run's entries, replacing any existing entries from the run's first index on. This is also how
+    /// The body is one *run*: consecutive entries of one term, in the layout of `crates/core/src/log/run.rs`. The
+    /// record appends the run's entries, replacing any existing entries from the run's first index on. This is also how
     /// entries that conflict with a new leader's log are removed.
     Splice = 2,
     /// Reserved for copies of old runs. A copy never truncates, and any later record with the same indices replaces it.

@@ -2,8 +2,10 @@
 //!
 //! * [`types`] has the newtypes, [`time`] the clocks, and [`timeouts`] derives the timeouts from measured delays.
 //! * [`random`] and [`sorted`] keep the code deterministic.
+//! * [`invariant`] reports a bug without a panic.
 //! * For tests, [`mutants`] marks deliberate bugs, and [`situations`] counts rare cases.
 
+pub mod invariant;
 pub mod mutants;
 pub mod random;
 pub mod situations;

@@ -19,8 +19,8 @@
 //!
 //! **Waiters.** Each request for a lock becomes a waiter in the queue of that lock. The entry that frees a lock also
 //! grants it to the first waiter. The fencing token is the index of that entry plus the *recovery base*, an offset that
-//! keeps tokens rising after a disaster recovery (see [`crate::log::recovery`]). The holder compares its waiters with those
-//! in the log, and sends commands until both agree.
+//! keeps tokens rising after a disaster recovery (see [`crate::log::recovery`]). The holder compares its waiters with
+//! those in the log, and sends commands until both agree.
 //!
 //! **Shares.** A share is a lock that stands for one of many tasks. It goes to the waiting process with the fewest
 //! shares, and a process with too many gives some back.

@@ -15,6 +15,7 @@ use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{DamageHealer, KeptSnapshots, SnapshotReceiver, SnapshotSender};
 use super::state::State;
+use crate::base::invariant::Broken;
 use crate::base::mutants::mutant;
 use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
@@ -245,6 +246,11 @@ impl Group {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.state.failure.is_some()
+    }
+
+    /// Raft checks its own invariants.
+    pub(crate) fn check(&self) -> Result<(), Broken> {
+        self.proposals.check()
     }
 
     pub(crate) fn has_caught_up(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The boundary of a node: all that goes in or comes out is plain data.
 //!
-//! Reading order: `options`, `input_output` (one enum each), [`topics`] (their part for messages), `outbox` (collects the
-//! outputs), `warnings`, and [`write_queue`], with which a host batches the writes to its storage.
+//! Reading order: `options`, `input_output` (one enum each), [`topics`] (their part for messages), `outbox` (collects
+//! the outputs), `warnings`, and [`write_queue`], with which a host batches the writes to its storage.
 
 mod input_output;
 pub(crate) mod options;

@@ -57,7 +57,8 @@ pub const FORMAT_MAX: u32 = FORMAT_CATALOG;
 pub struct Era {
     /// The highest of these versions that a machine entry has asked for, or 0.
     pub raised_to: u32,
-    /// The offset that keeps new ids and fencing tokens above those that a recovery has lost. See [`crate::log::recovery`].
+    /// The offset that keeps new ids and fencing tokens above those that a recovery has lost. See
+    /// [`crate::log::recovery`].
     pub base: u64,
 }
 

@@ -37,10 +37,12 @@ pub trait SnapshotStore: Send + Sync {
     ///
     /// # Errors
     /// The snapshot is lost. The storage itself still works, unless its
-    /// [`StorageWriter`](crate::log::storage::StorageWriter) was dropped. Then every write fails, so that the thread ends.
+    /// [`StorageWriter`](crate::log::storage::StorageWriter) was dropped. Then every write fails, so that the thread
+    /// ends.
     fn write(&self, index: Index, piece: u64, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// Opens a snapshot that [`StorageWriter::keep_snapshot`](crate::log::storage::StorageWriter::keep_snapshot) has kept.
+    /// Opens a snapshot that [`StorageWriter::keep_snapshot`](crate::log::storage::StorageWriter::keep_snapshot) has
+    /// kept.
     ///
     /// # Errors
     /// There is no such snapshot, or it cannot be read.

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use prost::Message as _;
 
 use super::configuration::Configuration;
+use crate::base::invariant::{Broken, require};
 use crate::base::types::{COUNTER_MAX, StoreId};
 use crate::{
     ClusterUuid, Generation, GroupId, HardState, Index, LogId, LogTime, MachineId, NodeId, Nonce, Run, RunHeader,
@@ -332,6 +333,14 @@ impl LogSummary {
         self.baseline = baseline;
     }
 
+    /// Checks only the newest two items of each list, because both grow at their ends.
+    pub(crate) fn check(&self) -> Result<(), Broken> {
+        let terms_rise = self.terms.last_chunk().is_none_or(|[old, new]| old.first < new.first && old.term < new.term);
+        require(terms_rise, "the terms of the log are sorted")?;
+        let indexes_rise = self.configurations.last_chunk().is_none_or(|[(old, _), (new, _)]| old < new);
+        require(indexes_rise, "the configurations of the log are sorted")
+    }
+
     /// The baseline after which the log starts.
     pub fn baseline(&self) -> &Baseline {
         &self.baseline
@@ -496,8 +505,8 @@ pub trait StorageWriter: Send {
     /// What the storage holds now. The caller asks after each call that may change this.
     fn stored(&self) -> Stored;
 
-    /// Keeps a snapshot whose pieces were written through [`SnapshotStore`](crate::log::snapshots::SnapshotStore). The next
-    /// open returns it, unless a later one is kept.
+    /// Keeps a snapshot whose pieces were written through [`SnapshotStore`](crate::log::snapshots::SnapshotStore). The
+    /// next open returns it, unless a later one is kept.
     ///
     /// The log is durable up to the last entry of the snapshot, or it lacks that entry, because another node sent the
     /// snapshot. Then a write with [`Write::begins_after`] follows, unless the missing entries arrive first. If the
@@ -595,4 +604,22 @@ fn founding_run(group: GroupId, founders: &Configuration) -> Run {
         chain: 0,
     };
     Run::single(header, founders.encode())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unsorted_summary_is_found() {
+        let check = |terms: [(u64, u64); 2], configurations: [u64; 2]| {
+            let terms = terms.map(|(term, first)| TermStart { term: Term(term), first: Index(first) }).into();
+            let configurations = configurations.map(|index| (Index(index), Configuration::default())).into();
+            LogSummary { terms, configurations, ..LogSummary::default() }.check()
+        };
+        assert_eq!(check([(1, 1), (2, 5)], [1, 6]), Ok(()));
+        assert!(check([(2, 1), (1, 5)], [1, 6]).is_err());
+        assert!(check([(1, 5), (2, 5)], [1, 6]).is_err());
+        assert!(check([(1, 1), (2, 5)], [6, 6]).is_err());
+    }
 }

@@ -30,8 +30,8 @@
 //!   deployment, a command that some node cannot read yet is refused. So is a command whose fence no longer holds.
 //! * *Session*: opens a session for one process start of one node, or closes a session.
 //! * *Machine*: says which commands of a state machine a node can read. The first such entry gives the machine its id.
-//!   Such an entry also converts a log of release 0.1.0, as [`crate::log::format`] describes. The leader writes one for a
-//!   node that must not hold up the others; see [`Builds`].
+//!   Such an entry also converts a log of release 0.1.0, as [`crate::log::format`] describes. The leader writes one for
+//!   a node that must not hold up the others; see [`Builds`].
 //! * *Noop*, *Configuration*: nothing to apply.
 //!
 //! Apply never skips an entry, because replicas would then differ silently. It waits at a command for a machine that
@@ -82,6 +82,7 @@ pub use builds::readable::ReadableCommands;
 pub use builds::versions::Versions;
 pub use catalog::{CATALOG, CatalogCommand, CatalogMachine, CatalogReply, LISTED_MAX};
 pub use checks::comparison::{Difference, StateComparison, Verdict};
+pub use checks::loadability::{Decision, Finding, Loadability};
 pub use checks::reproduction::Doubts;
 pub use checks::sample::{NewSample, Sample, Sampled};
 pub use encoding::codec::{
@@ -99,7 +100,7 @@ pub use host::outcome::{Applied, CommandOutcome, CommandStatus, Unblocked, Waiti
 pub use host::replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use host::session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use host::slice::Budget;
-pub use host::snapshot::{EncodedState, NewSnapshot, ReadBack, Written, last_commands_on_disk, version_of_snapshot};
+pub use host::snapshot::{EncodedState, NewSnapshot, Written, last_commands_on_disk, version_of_snapshot};
 pub use typed::fenced::{CODEC_FENCED, Fences, fenced_prefix};
 pub(crate) use typed::fenced::{is_refusal, unwrap as unwrap_fenced};
 pub use typed::journal::{Journal, Missed, Place, StateEvent, event_name};

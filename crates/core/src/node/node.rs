@@ -12,6 +12,7 @@ use super::repair::StoreRepair;
 use super::restore_check::RestoreCheck;
 use super::silent_seeds::SilentSeeds;
 use super::stopping::Stopping;
+use crate::base::invariant::Broken;
 use crate::base::random::Random;
 use crate::bootstrap;
 use crate::context::Context;
@@ -232,11 +233,22 @@ impl Node {
     /// Ends the turn. Deadlines are checked only now, because a heartbeat that has arrived must prevent an election.
     pub fn end_turn(&mut self) {
         self.idle = None;
+        if cfg!(debug_assertions)
+            && let Err(broken) = self.check()
+        {
+            self.fail(broken.to_string());
+        }
         if self.search == DeadlineSearch::Deferrable {
             self.search = DeadlineSearch::Deferred;
         } else if self.is_due() {
             self.handle_timeout();
         }
+    }
+
+    /// Checks the invariants of the links and of the commands in flight. In a debug build, each turn does that.
+    pub fn check(&self) -> Result<(), Broken> {
+        self.cx.links().check()?;
+        self.group.check()
     }
 
     /// Returns `None` when this turn has no more outputs.

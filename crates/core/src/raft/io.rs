@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::message::{Fitness, Message};
+use crate::base::invariant::Broken;
 use crate::log::storage::{Baseline, Fetched, LogSummary};
 use crate::{HardState, Index, Instant, LogId, NodeId, Run, RunKind, Term, WriteSeq};
 
@@ -217,6 +218,12 @@ pub enum Role {
 #[error("{reason}")]
 pub struct Fatal {
     reason: String,
+}
+
+impl From<Broken> for Fatal {
+    fn from(broken: Broken) -> Self {
+        Fatal::new(broken.to_string())
+    }
 }
 
 impl Fatal {

@@ -224,6 +224,7 @@ impl Log {
     }
 
     pub(super) fn check(&self) -> Result<(), Fatal> {
+        self.summary.check()?;
         // Only the newest two runs are checked, because debug builds do this after every input.
         let mut runs = self.cache.iter().rev();
         let newest = runs.next();

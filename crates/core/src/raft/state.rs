@@ -741,6 +741,7 @@ impl State {
             } else if self.delivered_bytes != self.delivered_runs.iter().map(|(_, bytes)| bytes).sum::<usize>() {
                 "the count of bytes sent to apply is wrong"
             } else {
+                self.watermark.check()?;
                 return self.log.check();
             };
         Err(Fatal::bug(broken))

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use super::io::Fatal;
+use crate::base::invariant::{Broken, require};
 use crate::base::mutants::mutant;
 use crate::base::situations::{Situation, sometimes_if};
 use crate::{Index, WriteSeq};
@@ -93,6 +94,11 @@ impl Watermark {
         Ok(())
     }
 
+    pub(super) fn check(&self) -> Result<(), Broken> {
+        let last = self.pending.iter().try_fold(self.written, |before, it| (before < it.seq).then_some(it.seq));
+        require(last.is_some_and(|last| last <= self.issued), "pending writes rise from the durable to the issued one")
+    }
+
     /// The highest index that is durable or in a pending write.
     pub(super) fn highest_written_or_pending(&self) -> Index {
         self.pending.iter().filter_map(|pending| pending.end).fold(self.durable, Index::max)
@@ -149,5 +155,20 @@ mod tests {
         watermark.truncate(Index(3));
         assert_eq!(watermark.durable(), Index(3));
         assert_eq!(watermark.highest_written_or_pending(), Index(3));
+    }
+
+    #[test]
+    fn a_pending_write_out_of_order_is_found() {
+        let after = |change: fn(&mut Watermark)| {
+            let mut mark = Watermark::new(Index(0));
+            mark.issue(None);
+            mark.issue(None);
+            change(&mut mark);
+            mark.check()
+        };
+        assert_eq!(after(|mark| mark.complete(WriteSeq(1)).unwrap()), Ok(()));
+        assert!(after(|mark| mark.pending.swap(0, 1)).is_err());
+        assert!(after(|mark| mark.written = WriteSeq(1)).is_err());
+        assert!(after(|mark| mark.issued = WriteSeq(1)).is_err());
     }
 }

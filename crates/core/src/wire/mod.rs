@@ -5,9 +5,9 @@
 //! ([`Codec`]). Each message type has a mirror struct for encoding, so the protocols' own types know no encoding.
 //! Golden vectors in `testvectors/` pin every encoding. `UPDATE_GOLDEN=1 cargo test -p slimcluster-core` rewrites them.
 //!
-//! SWIM uses datagrams: `datagram` has the envelope, and `swim` the body. All other messages are in [`message`], and use *links*, the
-//! connections between nodes: `stream` and `frame` have the framing, and `peer`, `bootstrap`, `report` and `echo` the
-//! bodies. `lists` limits the memory for decoding.
+//! SWIM uses datagrams: `datagram` has the envelope, and `swim` the body. All other messages are in [`message`], and
+//! use *links*, the connections between nodes: `stream` and `frame` have the framing, and `peer`, `bootstrap`, `report`
+//! and `echo` the bodies. `lists` limits the memory for decoding.
 //!
 //! A *generation* counts the starts of a node's process. Counters above `COUNTER_MAX` (2^48) are malformed, so that no
 //! message can exhaust one. `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds.

@@ -138,6 +138,7 @@ impl PendingCommits {
         let mut transaction = PendingTransaction { id, changes, kind, queued: now, callers: Vec::new(), readers: 0 };
         let answer = transaction.watch();
         self.transactions.push_back(transaction);
+        self.check();
         answer
     }
 
@@ -235,6 +236,12 @@ impl PendingCommits {
             self.blocks -= changes.count();
             answers.extend(callers.into_iter().map(|caller| (caller, outcome.clone())));
         }
+        self.check();
+    }
+
+    fn check(&self) {
+        let counts = self.transactions.iter().map(|transaction| transaction.changes.count());
+        debug_assert_eq!(self.blocks, counts.sum::<usize>(), "`blocks` must count all pending blocks");
     }
 }
 
@@ -250,5 +257,18 @@ impl PendingTransaction {
     fn is_visible_while_pending(&self) -> bool {
         let is_ordinary = self.kind == Kind::Ordinary && self.changes.mark.is_none();
         (is_ordinary || mutant!(HiddenCommitSeen)) && matches!(self.changes.blocks, Blocks::Small(_))
+    }
+}
+
+#[cfg(test)]
+#[cfg(debug_assertions)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic = "must count all pending blocks"]
+    fn a_wrong_count_of_blocks_is_found() {
+        let mut pending = PendingCommits { blocks: 1, ..PendingCommits::new(8) };
+        pending.push(Instant::ZERO, CommitId::default(), Arc::new(Changes::new(0)), Kind::Ordinary);
     }
 }

@@ -88,10 +88,24 @@ impl Backlog {
     /// Applies a command, and then assigns ready jobs to free workers. `room` is the number of bytes that are left
     /// within the limit for all queues.
     pub fn apply(&mut self, cx: &ApplyContext, command: Command, room: u64) -> Reply {
+        self.step(cx, |backlog| backlog.change(cx, command, room).unwrap_or(Reply::Conflict))
+    }
+
+    /// Runs one change between the work that every change needs.
+    fn step<T>(&mut self, cx: &ApplyContext, change: impl FnOnce(&mut Self) -> T) -> T {
+        // A state from a disk or a peer may be wrong, which must cause no panic.
+        let was_consistent = cfg!(debug_assertions) && self.has_each_job_in_one_stage();
         self.sync_with_entry(cx);
-        let reply = self.change(cx, command, room).unwrap_or(Reply::Conflict);
+        let result = change(self);
         self.assign_jobs();
-        reply
+        debug_assert!(!was_consistent || self.has_each_job_in_one_stage(), "each job must be in one stage");
+        result
+    }
+
+    /// Only counts, so that a large queue stays fast. A job that is indexed twice, or not at all, changes the sum.
+    fn has_each_job_in_one_stage(&self) -> bool {
+        let indexed = self.delayed.len() + self.dated.len() + self.claims.len() + self.dead.len();
+        (indexed as u64).checked_add(self.ready.count()) == Some(self.jobs.len() as u64)
     }
 
     /// Takes the times and the recovery base from the current log entry. Each change begins with this.
@@ -189,7 +203,10 @@ impl Backlog {
 
     /// Does one batch of due work: makes delayed jobs ready, and lets claims, rate limits and idempotency keys expire.
     pub fn on_deadline(&mut self, cx: &ApplyContext) {
-        self.sync_with_entry(cx);
+        self.step(cx, |backlog| backlog.do_due_work(cx));
+    }
+
+    fn do_due_work(&mut self, cx: &ApplyContext) {
         // Each round takes one item of each kind, so that a million due jobs do not delay the expiry of a claim.
         let mut steps = 0;
         while steps < BATCH_MAX {
@@ -209,7 +226,6 @@ impl Backlog {
         }
         // Continue to take back the jobs of workers that have left or died.
         self.free_orphans(cx);
-        self.assign_jobs();
     }
 
     /// Whether a claim would get a job now.
@@ -342,4 +358,17 @@ impl Backlog {
 
 fn first_due<T: Ord + Copy>(timers: &Sorted<(T, JobId)>, now: T) -> Option<JobId> {
     timers.first().filter(|((at, _), ())| *at <= now).map(|((_, id), ())| *id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_without_its_job_is_found() {
+        let mut backlog = Backlog::default();
+        assert!(backlog.has_each_job_in_one_stage());
+        backlog.ready.add(WallTime(0));
+        assert!(!backlog.has_each_job_in_one_stage());
+    }
 }

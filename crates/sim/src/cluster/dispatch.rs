@@ -9,7 +9,7 @@ use super::state::Event;
 use super::{Cluster, Moment, Scenario};
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
-use crate::run::trace::digest;
+use crate::run::trace::{TraceEvent, digest};
 
 /// If a process is too busy to read from a connection, the packet is tried again after at most this time. Thousands of
 /// packets may wait for a process that stands still.
@@ -85,7 +85,7 @@ impl<S: Scenario> Cluster<S> {
             self.note_sender(endpoint, *link);
         }
         let input = arrival.into_input();
-        self.trace.event(self.now, [1, endpoint.place as u64, word], || {
+        self.trace.event(self.now, TraceEvent::Arrival, [endpoint.place as u64, word], || {
             let what = match &input {
                 Input::Datagram { from, bytes } => format!("datagram of {} bytes from {from}", bytes.len()),
                 Input::Frame { link, bytes } => format!("frame of {} bytes on link {}", bytes.len(), link.0),

@@ -14,6 +14,7 @@ use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::SECOND;
 use crate::cluster::disk::SimDisk;
+use crate::run::trace::TraceEvent;
 use crate::world::World;
 use crate::world::phase::Phase;
 
@@ -46,7 +47,9 @@ impl World {
             return Ok(());
         };
         sometimes(if source == target { Situation::DiskRolledBack } else { Situation::DiskCloned });
-        self.trace.event(self.now, [43, target as u64, 0], || format!("n{} gets a clone of {node:?}", target + 1));
+        self.trace.event(self.now, TraceEvent::DiskCloned, [target as u64, 0], || {
+            format!("n{} gets a clone of {node:?}", target + 1)
+        });
         self.crash(target, true)?;
         self.places[target].disk.replace_by(&disk);
         self.places[target].state_disk.replace_by(&state_disk);

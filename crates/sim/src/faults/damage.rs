@@ -20,6 +20,7 @@ use crate::cluster::clock::SECOND;
 use crate::cluster::disk::Stray;
 use crate::cluster::network::Endpoint;
 use crate::run::parameters::CLUSTER_ID;
+use crate::run::trace::TraceEvent;
 use crate::world::phase::Phase;
 use crate::world::{Notes, Place, World};
 
@@ -88,7 +89,9 @@ impl World {
         };
         let Some(hit) = hit else { return Ok(false) };
         self.scenario.budget.hurt(place);
-        self.trace.event(self.now, [40, place as u64, class as u64], || format!("n{}: {class} hits {hit}", place + 1));
+        self.trace.event(self.now, TraceEvent::Damage, [place as u64, class as u64], || {
+            format!("n{}: {class} hits {hit}", place + 1)
+        });
         Ok(true)
     }
 
@@ -169,7 +172,9 @@ impl World {
     pub(crate) fn lose_store(&mut self, place: usize, error: &WalError) {
         self.renew_budget();
         sometimes(Situation::DamagedStoreRefused);
-        self.trace.event(self.now, [41, place as u64, 0], || format!("n{} is refused its store: {error}", place + 1));
+        self.trace.event(self.now, TraceEvent::StoreRefused, [place as u64, 0], || {
+            format!("n{} is refused its store: {error}", place + 1)
+        });
         self.scenario.budget.lose(place);
         self.note_quorum();
         if self.scenario.phase == Phase::Faults && !self.has_namesakes() && self.places[place].rng.chance(1, 2) {
@@ -178,7 +183,9 @@ impl World {
     }
 
     pub(crate) fn replace_disk(&mut self, place: usize) {
-        self.trace.event(self.now, [42, place as u64, 0], || format!("n{} gets an empty disk", place + 1));
+        self.trace.event(self.now, TraceEvent::DiskEmptied, [place as u64, 0], || {
+            format!("n{} gets an empty disk", place + 1)
+        });
         self.empty_disks(place);
         self.scenario.budget.replace(place);
         self.note_quorum();

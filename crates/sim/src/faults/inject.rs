@@ -15,6 +15,7 @@ use crate::cluster::disk::SimDisk;
 use crate::cluster::network::{NetworkFaults, SlowReader};
 use crate::cluster::trouble::{CrashPoint, PlannedCrash};
 use crate::run::parameters::log_uniform;
+use crate::run::trace::TraceEvent;
 use crate::world::World;
 use crate::world::phase::Phase;
 
@@ -38,7 +39,7 @@ impl World {
 
     /// Returns false if the fault found nothing to hit.
     fn inject(&mut self, class: FaultClass, mut rng: Random) -> Result<bool, Violation> {
-        self.trace.event(self.now, [20, class as u64, 0], || format!("fault: {class}"));
+        self.trace.event(self.now, TraceEvent::Fault, [class as u64, 0], || format!("fault: {class}"));
         let place = self.victim(&mut rng);
         let trouble = &mut self.places[place].trouble;
         match class {

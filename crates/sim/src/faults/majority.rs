@@ -13,6 +13,7 @@ use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{FOREVER, SECOND};
 use crate::run::plan::{Concern, stream};
+use crate::run::trace::TraceEvent;
 use crate::world::World;
 use crate::world::phase::Phase;
 
@@ -107,7 +108,7 @@ impl World {
     }
 
     fn break_for_good(&mut self, place: usize, breakage: Breakage, rng: &mut Random) -> Verdict {
-        self.trace.event(self.now, [31, place as u64, breakage as u64], || {
+        self.trace.event(self.now, TraceEvent::MajorityBroken, [place as u64, breakage as u64], || {
             format!("n{} is permanently broken: {breakage:?}", place + 1)
         });
         self.note_leader(place, Situation::LeaderBrokenForGood);

@@ -9,6 +9,7 @@ use slimcluster_core::base::situations::{Situation, sometimes};
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::node::keys::STEPS;
 use crate::load::workload::Build;
+use crate::run::trace::TraceEvent;
 use crate::world::{Place, World};
 
 impl World {
@@ -35,9 +36,12 @@ impl World {
             Build::New => return Ok(()),
         };
         self.places[place].notes.was_upgraded = true;
-        self.trace.event(self.now, [43, place as u64, self.places[place].notes.build as u64], || {
-            format!("n{} gets the {:?} build", place + 1, self.places[place].notes.build)
-        });
+        self.trace.event(
+            self.now,
+            TraceEvent::BuildChanged,
+            [place as u64, self.places[place].notes.build as u64],
+            || format!("n{} gets the {:?} build", place + 1, self.places[place].notes.build),
+        );
         self.restart(place, false)
     }
 

@@ -8,6 +8,7 @@ use super::workload::{Operation, Request, Wanted};
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::MILLISECOND;
 use crate::cluster::network::Endpoint;
+use crate::run::trace::TraceEvent;
 use crate::world::Process;
 use crate::world::phase::Phase;
 use crate::world::{Trial, World};
@@ -59,7 +60,7 @@ impl World {
         let endpoint = process.endpoint;
         client_state.busy = true;
         stats.operations += 1;
-        self.trace.event(self.now, [15, place as u64, request.0], || {
+        self.trace.event(self.now, TraceEvent::Operation, [place as u64, request.0], || {
             let kind = if command { "a command" } else { "a read" };
             format!("n{} client {client}: {kind}, {id:?}, as request {}", place + 1, request.0)
         });

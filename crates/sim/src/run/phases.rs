@@ -13,6 +13,7 @@ use crate::cluster::network::NetworkFaults;
 use crate::cluster::trouble::Trouble;
 use crate::load::workload::Wanted;
 use crate::run::parameters::LOG_BYTES_MAX;
+use crate::run::trace::TraceEvent;
 use crate::world::Process;
 use crate::world::phase::Phase;
 use crate::world::{Trial, World};
@@ -42,7 +43,7 @@ impl World {
     pub(crate) fn on_phase(&mut self) -> Verdict {
         let Trial { phase, applied_before, .. } = self.scenario;
         let replay = replay_time(applied_before);
-        self.trace.event(self.now, [30, phase as u64, 0], || format!("end of phase {phase:?}?"));
+        self.trace.event(self.now, TraceEvent::PhaseEnd, [phase as u64, 0], || format!("end of phase {phase:?}?"));
         match phase {
             Phase::Faults if self.is_spared() => {
                 let detail = "not every node knows of a cluster, and nothing has gone wrong";

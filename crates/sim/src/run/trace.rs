@@ -22,6 +22,49 @@ pub enum Detail {
     Print,
 }
 
+/// The kind of an event. Its position goes into the hash, so add a new one at the end to keep the hashes of old seeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TraceEvent {
+    // A process.
+    Started,
+    StartFailed,
+    Ended,
+    Arrival,
+    DiskDone,
+    Applied,
+    // The outputs of a node.
+    Datagram,
+    Frame,
+    Write,
+    Apply,
+    Connect,
+    Submitted,
+    ReadReady,
+    OtherOutput,
+    // The load.
+    Operation,
+    DiskMachineStep,
+    DiskMachineTransfer,
+    PagesSent,
+    PagesGivenUp,
+    // The plan of a run, and its faults.
+    PhaseEnd,
+    Fault,
+    MajorityBroken,
+    Damage,
+    StoreRefused,
+    DiskEmptied,
+    DiskCloned,
+    BuildChanged,
+    // The special scenarios.
+    OperatorStep,
+    Ailment,
+    HiddenDamage,
+    Slowness,
+    Recovery,
+    GossipAct,
+}
+
 #[derive(Debug)]
 pub struct Trace {
     detail: Detail,
@@ -36,9 +79,9 @@ impl Trace {
     }
 
     /// Records an event at `at` (virtual microseconds). `words` go into the hash, `text` is for people.
-    pub fn event(&mut self, at: u64, words: [u64; 3], text: impl FnOnce() -> String) {
+    pub fn event(&mut self, at: u64, event: TraceEvent, words: [u64; 2], text: impl FnOnce() -> String) {
         self.events += 1;
-        for word in [at, words[0], words[1], words[2]] {
+        for word in [at, event as u64, words[0], words[1]] {
             self.hash = (self.hash.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95);
         }
         if self.detail == Detail::Hash {

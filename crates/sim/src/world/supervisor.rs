@@ -16,6 +16,7 @@ use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::cluster::network::Endpoint;
 use crate::cluster::node::lifecycle::YOUNG;
 use crate::run::parameters::CLUSTER_ID;
+use crate::run::trace::TraceEvent;
 
 /// The cluster id that an operator configures by mistake.
 const OTHER_CLUSTER_ID: &str = "another";
@@ -137,7 +138,9 @@ impl World {
         let place = endpoint.place;
         let is_dead = self.places[place].disk.is_dead();
         let is_full = error.as_ref().is_some_and(WalError::is_retryable);
-        self.trace.event(self.now, [13, place as u64, 0], || format!("n{} dies while it starts: {error:?}", place + 1));
+        self.trace.event(self.now, TraceEvent::StartFailed, [place as u64, 0], || {
+            format!("n{} dies while it starts: {error:?}", place + 1)
+        });
         let power_loss = self.places[place].rng.chance(1, 2);
         match error {
             Some(error) if !is_dead && self.is_wound(place, &error) => {

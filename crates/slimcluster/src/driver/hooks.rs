@@ -8,7 +8,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use slimcluster_core::io::{Input, Output};
-use slimcluster_core::machine::{Host, MachineError, Sample};
+use slimcluster_core::machine::{Finding, Host, MachineError, Sample};
 use slimcluster_core::node::Node;
 use slimcluster_core::{Generation, Index, Instant, NodeId};
 
@@ -69,8 +69,8 @@ pub(crate) trait ApplyObserver: Send + 'static {
     /// Readers can see that batch now. Until then, they saw the entries up to `previous`.
     fn after_publish(&mut self, previous: Index);
 
-    /// The node has found out whether the state of `machine` can be saved and loaded again.
-    fn on_checked(&mut self, shared: &Shared, machine: &str, check: Result<(), MachineError>);
+    /// The node has found out whether a state can be saved and loaded again.
+    fn on_checked(&mut self, shared: &Shared, finding: &Finding);
 
     /// The node has computed the digests of its states (a *sample*), for the comparison with other replicas.
     /// `is_requested` is true if an operator has asked for it.

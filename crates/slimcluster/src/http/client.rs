@@ -40,7 +40,8 @@ use crate::{Cluster, NodeId};
 pub(super) enum Route {
     /// To `HOST:PORT`, unencrypted.
     Plain(String),
-    /// Encrypted (*sealed*) with the cluster key, through the node port (the port of Raft and gossip) of the node `to`.
+    /// Encrypted (*sealed*) with the cluster key, through the cluster port (the port of Raft and gossip) of the node
+    /// `to`.
     Sealed { from: Cluster, to: NodeId, address: SocketAddr },
 }
 
@@ -248,7 +249,7 @@ impl fmt::Display for Route {
 }
 
 async fn connect_sealed(from: &Cluster, to: NodeId, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
-    // The event loop connects to the node port and does the key handshake.
+    // The event loop connects to the cluster port and does the key handshake.
     let ForwardedStream { carrier, session: session_keys, .. } =
         from.shared().forwarded_streams().dial(address).await?;
     // The node's transport is TCP, or another one such as QUIC, whose streams each come with a permit of its limit.

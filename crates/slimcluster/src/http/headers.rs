@@ -26,7 +26,7 @@ pub(super) static CLIENT: HeaderName = HeaderName::from_static("slimcluster-clie
 pub(super) static REQUEST: HeaderName = HeaderName::from_static("slimcluster-request");
 /// On a request: it is a health probe of a forwarding node. On its response: the id of the node that serves here.
 pub(super) static PROBE: HeaderName = HeaderName::from_static("slimcluster-probe");
-/// On the response to a probe: this server accepts encrypted connections through the node port.
+/// On the response to a probe: this server accepts encrypted connections through the cluster port.
 pub(super) static SEALED: HeaderName = HeaderName::from_static("slimcluster-sealed");
 /// On an answer: the id of a command whose outcome is unknown.
 pub(super) static COMMAND: HeaderName = HeaderName::from_static("slimcluster-command");

@@ -16,7 +16,8 @@
 //! Raft says which node leads. That node advertises its HTTP address, and gossip spreads it. There is only one hop: a
 //! node that does not lead refuses the request, and the asking node looks for the leader again.
 //!
-//! With a cluster key, the request travels encrypted through the node port, if `Cluster::serve` runs the server there.
+//! With a cluster key, the request travels encrypted through the cluster port, if `Cluster::serve` runs the server
+//! there.
 //!
 //! A request for the owner of a key goes the same way. The asked node accepts it only while it holds the key's shard.
 //!
@@ -42,7 +43,7 @@
 // These parts share the other files:
 //
 // * `client` has the connections to other nodes, and `http2` the limits of HTTP/2 on both sides.
-// * `sealed` encrypts the connections through the node port.
+// * `sealed` encrypts the connections through the cluster port.
 // * `headers`, `body` and `input` read requests. `answers` and `errors` create responses, and `grpc` translates them.
 
 mod answers;

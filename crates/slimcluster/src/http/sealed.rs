@@ -1,4 +1,4 @@
-//! An HTTP connection between two nodes, encrypted (*sealed*) with the cluster key. It goes through the node port,
+//! An HTTP connection between two nodes, encrypted (*sealed*) with the cluster key. It goes through the cluster port,
 //! which also carries Raft and gossip.
 //!
 //! After the key handshake, each side first sends the id of the serving node. So the client sends no request before the

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use slimcluster_core::coordination::{Observer, Owner, Position};
 use slimcluster_core::io::{Input, Output};
-use slimcluster_core::machine::{BUILT_IN, Host, MachineError, Sample};
+use slimcluster_core::machine::{BUILT_IN, Finding, Host, MachineError, Sample};
 use slimcluster_core::node::Node;
 use slimcluster_core::{Generation, Index, Instant, NodeId};
 
@@ -177,8 +177,8 @@ impl ApplyObserver for ServicesOnApply {
     }
 
     /// The node has tested whether the state of `machine` can be saved and loaded again.
-    fn on_checked(&mut self, shared: &Shared, machine: &str, check: Result<(), MachineError>) {
-        replicas::on_checked(&self.services, shared, machine, check);
+    fn on_checked(&mut self, shared: &Shared, finding: &Finding) {
+        replicas::on_checked(&self.services, shared, finding);
     }
 
     /// The node has taken digests of its states, to compare them with those of its peers.

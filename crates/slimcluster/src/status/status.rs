@@ -112,7 +112,7 @@ pub(crate) enum HttpServer {
     Custom = 1,
     /// The server of `Cluster::serve`. Other nodes can probe it to verify that the address leads to the right node.
     Plain = 2,
-    /// Like `Plain`, and it also accepts forwarded requests on encrypted connections through the node port.
+    /// Like `Plain`, and it also accepts forwarded requests on encrypted connections through the cluster port.
     Sealed = 3,
 }
 

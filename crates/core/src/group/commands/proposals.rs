@@ -36,6 +36,7 @@ use std::time::Duration;
 
 use super::pending::{Batch, Origin, Pending, Sent};
 use super::sent::{Forwarded, SentForwards};
+use crate::base::invariant::{Broken, require};
 use crate::base::mutants::mutant;
 use crate::base::situations::{Situation, sometimes};
 use crate::io::options::ProposalOptions;
@@ -155,6 +156,11 @@ impl Proposals {
 
     fn fits_window(&self, count: u64) -> bool {
         self.pending.span() + self.unnumbered_count + count <= WINDOW
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Broken> {
+        require(self.fits_window(0), "the commands in flight fit into the window of their session")?;
+        self.forwards.check()
     }
 
     /// Gives up commands that no request waits for, so that they do not block the memory.
@@ -1102,5 +1108,14 @@ mod tests {
             let useful = delivered.len() * size;
             assert!(useful * 10 >= 30_000 * bytes_per_milli * 9, "{useful} of {sent} bytes sent, {size} per command");
         }
+    }
+
+    #[test]
+    fn a_command_beyond_the_window_is_found() {
+        let mut proposals = opened();
+        proposals.unnumbered_count = WINDOW;
+        assert_eq!(proposals.check(), Ok(()));
+        proposals.unnumbered_count += 1;
+        assert!(proposals.check().is_err());
     }
 }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::received::UNANSWERED_MAX;
+use crate::base::invariant::{Broken, CHECKED_ITEMS_MAX, require};
 use crate::{Instant, Term};
 
 /// A forward counts as lost after this time without any answer. The leader answers without waiting for its disk.
@@ -175,5 +176,27 @@ impl SentForwards {
     pub(super) fn clear(&mut self) {
         self.forwards.clear();
         self.bytes = 0;
+    }
+
+    pub(super) fn check(&self) -> Result<(), Broken> {
+        let under_way = self.forwards.values().filter(|forwarded| !forwarded.is_lost).map(|forwarded| forwarded.bytes);
+        let holds = self.forwards.len() > CHECKED_ITEMS_MAX || self.bytes == under_way.sum::<usize>();
+        require(holds, "the forwards count the bytes that are under way")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forward_that_is_counted_twice_is_found() {
+        let mut forwards = SentForwards::new(1);
+        let number = forwards.send(Instant::ZERO, Term(1), 1..=1, 10);
+        forwards.lose_all();
+        forwards.send_again(Instant::ZERO, number);
+        assert_eq!(forwards.check(), Ok(()));
+        forwards.send_again(Instant::ZERO, number);
+        assert!(forwards.check().is_err());
     }
 }

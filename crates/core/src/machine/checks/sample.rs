@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::loadability::Load;
 use super::reproduction::{Doubt, Reproduced};
 use crate::machine::encoding::codec::{encode_message_pack, read_plain_message_pack};
 use crate::machine::encoding::nesting::count_compact_forms;
@@ -106,7 +107,7 @@ pub struct Sampled {
     /// An operator has requested the sample, so it has the large states, too.
     pub is_requested: bool,
     /// For each small state that was encoded, whether it can be written and loaded again.
-    pub checks: Vec<(String, Result<(), MachineError>)>,
+    pub(in crate::machine) checks: Vec<(String, Load)>,
     /// The machines that were encoded, with their digests if that has succeeded.
     pub(in crate::machine) encoded: Vec<(MachineId, Option<StateDigest>)>,
     pub(in crate::machine) too_large: Vec<MachineId>,
@@ -164,7 +165,7 @@ impl NewSample {
                 Encoded::Failed(error) => {
                     // An operator must not miss this machine in the comparison.
                     sampled.sample.unchecked.extend(is_requested.then(|| state.name.clone()));
-                    sampled.checks.push((state.name, Err(error)));
+                    sampled.checks.push((state.name, Load::Failed(error)));
                 }
             }
             sampled.sample.states.extend(digest.clone());
@@ -189,7 +190,7 @@ impl Sampled {
             Some(doubt) => Reproduced::test(&**machine, &bytes, summary, *doubt),
             None => Reproduced::default(),
         };
-        self.checks.push((name.clone(), check));
+        self.checks.push((name.clone(), check.into()));
         StateDigest { ordered: Some(summary.ordered), reproduced, ..digest }
     }
 }

@@ -5,6 +5,7 @@
 
 pub(super) mod codec;
 pub(super) mod decode_monitor;
+#[expect(clippy::module_inception, reason = "the main type of the folder")]
 pub(super) mod encoding;
 pub(super) mod nesting;
 pub(super) mod reply;

@@ -25,6 +25,7 @@ use super::slice::{Budget, Slice};
 use super::snapshot::{EncodedState, StoredState};
 use super::snapshot_schedule::{Rank, SnapshotSchedule};
 use super::snapshots;
+use crate::base::invariant::Broken;
 use crate::base::mutants::mutant;
 use crate::base::situations::{Situation, sometimes, sometimes_if};
 use crate::base::sorted::VecMap;
@@ -263,7 +264,12 @@ impl Host {
                 None => applied.has_lost_session = true,
             }
         }
-        let waiting = self.apply_queued(budget, &mut applied).err();
+        let mut waiting = self.apply_queued(budget, &mut applied).err();
+        if cfg!(debug_assertions)
+            && let Err(broken) = self.check()
+        {
+            waiting = Some(self.halt(self.replicated.applied.next(), broken.to_string()));
+        }
         applied.has_disk_trouble = self.disks.has_trouble();
         let is_as_before = self.waiting == waiting && self.has_disk_trouble == applied.has_disk_trouble;
         if self.replicated.applied == before && is_as_before && !self.readable_changed {
@@ -285,6 +291,11 @@ impl Host {
         applied.format = self.replicated.format;
         applied.waiting = waiting;
         Some(applied)
+    }
+
+    /// Checks the invariants of the sessions. In a debug build, each step does that.
+    pub fn check(&self) -> Result<(), Broken> {
+        self.replicated.sessions.check()
     }
 
     pub fn applied(&self) -> Index {

@@ -5,6 +5,7 @@
 
 mod announcements;
 mod catalog;
+#[expect(clippy::module_inception, reason = "the main type of the folder")]
 pub(super) mod host;
 pub(super) mod outcome;
 pub(super) mod replicated;

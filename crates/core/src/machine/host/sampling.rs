@@ -1,5 +1,5 @@
-//! Decides when the host takes a [sample](crate::machine::checks::sample): a digest of each state, which the nodes compare to
-//! detect divergence. All nodes must take their samples at the same log index.
+//! Decides when the host takes a [sample](crate::machine::checks::sample): a digest of each state, which the nodes
+//! compare to detect divergence. All nodes must take their samples at the same log index.
 //!
 //! This needs no message and no entry, because all nodes see the same log times. After a change, a sample is due at the
 //! next multiple of a *period*: the host stops before the first entry from that time on. If no such entry comes, the

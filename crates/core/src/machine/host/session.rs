@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::outcome::{CommandOutcome, CommandStatus};
+use crate::base::invariant::{Broken, CHECKED_ITEMS_MAX, require};
 use crate::base::mutants::mutant;
 use crate::base::situations::{Situation, sometimes};
 use crate::base::sorted::VecMap;
@@ -189,6 +190,10 @@ impl Sessions {
         self.open.iter().map(|(id, session)| (*id, session))
     }
 
+    pub(in crate::machine) fn check(&self) -> Result<(), Broken> {
+        self.open.values().filter(|session| session.replies.0.len() <= CHECKED_ITEMS_MAX).try_for_each(Session::check)
+    }
+
     /// Adds a session from a snapshot. Returns false if its id or node already has a session.
     #[must_use]
     pub(in crate::machine) fn restore(&mut self, id: SessionId, session: Session) -> bool {
@@ -215,6 +220,13 @@ impl Session {
         let reply_bytes = replies.values().map(|(_, reply)| reply.len()).sum();
         let replies = Replies(replies.into_iter().collect());
         Session { node, generation, acked_below, replies, settled, reply_bytes }
+    }
+
+    fn check(&self) -> Result<(), Broken> {
+        let are_disjoint = self.replies.iter().all(|(number, _)| !self.settled.contains_key(number));
+        require(are_disjoint, "a command with a reply is not also settled without one")?;
+        let bytes: usize = self.replies.iter().map(|(_, (_, reply))| reply.len()).sum();
+        require(self.reply_bytes == bytes, "a session counts the bytes of its replies")
     }
 
     /// Whether this number and all higher ones are new. The owner no longer waits for replies below `acked_below`.
@@ -385,5 +397,19 @@ mod tests {
         }
         assert_eq!(sessions.iter().count(), SESSIONS_MAX);
         assert_eq!(sessions.of(NodeId(0), Generation(1)), None);
+    }
+
+    #[test]
+    fn each_broken_invariant_is_found() {
+        let after = |change: fn(&mut Session)| {
+            let mut sessions = opened();
+            let session = sessions.get_mut(ID).unwrap();
+            session.record(1, 0, Index(4), Reply::from(&[1]));
+            change(session);
+            sessions.check()
+        };
+        assert_eq!(after(|session| session.refuse(2, 0)), Ok(()));
+        assert!(after(|session| session.refuse(1, 0)).is_err());
+        assert!(after(|session| session.reply_bytes += 1).is_err());
     }
 }

@@ -31,6 +31,7 @@ use crate::machine::builds::entry::ReadableRecord;
 use crate::machine::builds::readable::ReadableCommands;
 use crate::machine::catalog::{Catalog, Listed};
 use crate::machine::checks::guarded_state::GuardedState;
+use crate::machine::checks::loadability::Load;
 use crate::machine::disk::RequiredCommands;
 use crate::machine::encoding::codec::CodecError;
 use crate::machine::encoding::nesting::count_compact_forms;
@@ -214,16 +215,6 @@ pub struct Written {
     unchecked: Vec<(MachineId, Arc<dyn Machine>, u64)>,
 }
 
-/// The result of [`Written::read_back`] for one machine.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ReadBack {
-    Checked(Result<(), MachineError>),
-    /// A second state of this size did not fit into memory.
-    Skipped {
-        bytes: u64,
-    },
-}
-
 impl NewSnapshot {
     /// Whether another thread may write this snapshot while the host applies commands. Otherwise the host must do
     /// nothing until it is written.
@@ -231,7 +222,8 @@ impl NewSnapshot {
         self.is_frozen
     }
 
-    /// Writes the snapshot, which may take seconds. [`Written::read_back`] comes next.
+    /// Writes the snapshot, which may take seconds. Its
+    /// [check](crate::machine::Loadability::check_snapshot) comes next.
     pub fn write(self) -> Written {
         let NewSnapshot { baseline, replicated, sources, store, .. } = self;
         let machine = |(id, source): (&MachineId, &Source)| match source {
@@ -254,12 +246,8 @@ impl NewSnapshot {
 }
 
 impl Written {
-    /// Loads each state from the storage, as the next start would. If one fails, the snapshot does not count, and so
-    /// frees no log. `has_room` gets the name and the encoded size of a state, and says whether the memory allows its
-    /// loading to go on. It is asked before the state is loaded, and again for each 64 KiB.
-    ///
-    /// The host may apply commands meanwhile. [`Host::end_snapshot`](crate::machine::Host::end_snapshot) comes next.
-    pub fn read_back(&mut self, has_room: &mut dyn FnMut(&str, u64) -> bool) -> Vec<(String, ReadBack)> {
+    /// Tries to load each state. A failure of the storage voids the snapshot.
+    pub(in crate::machine) fn read_back(&mut self, has_room: &mut dyn FnMut(&str, u64) -> bool) -> Vec<(String, Load)> {
         let machines = std::mem::take(&mut self.unchecked);
         let index = self.baseline.last.index;
         let contents = self.bytes.clone().and_then(|_| {
@@ -288,18 +276,13 @@ impl Written {
                     self.bytes = Err(unreadable(error));
                     break;
                 }
-                ReadBack::Checked(check.inspect_err(|error| self.bytes = Err(error.clone())))
+                check.into()
             } else {
-                ReadBack::Skipped { bytes: state.bytes }
+                Load::NoRoom { bytes: state.bytes }
             };
             results.push((info.name.clone(), result));
         }
         results
-    }
-
-    /// The snapshot does not count, and so frees no log.
-    pub fn give_up(&mut self, reason: MachineError) {
-        self.bytes = Err(reason);
     }
 }
 

@@ -1,8 +1,9 @@
 //! The host's part in snapshots: it writes its own, receives those of the leader, and restores the state machines from
 //! either kind.
 //!
-//! A snapshot of this node takes four calls: [`Host::begin_snapshot`], [`NewSnapshot::write`], [`Written::read_back`]
-//! and [`Host::end_snapshot`]. The two in the middle may run on another thread.
+//! A snapshot of this node takes four calls: [`Host::begin_snapshot`], [`NewSnapshot::write`], its
+//! [check](crate::machine::Loadability::check_snapshot), and [`Host::end_snapshot`]. The two in the middle may run on
+//! another thread.
 //!
 //! A state machine on disk keeps its state in its own files, and a snapshot holds only the id of its last command. So a
 //! snapshot counts only when those files durably include that command. Otherwise the log could be compacted, and the

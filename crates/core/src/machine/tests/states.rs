@@ -117,8 +117,8 @@ fn a_snapshot_counts_unless_its_read_back_fails() {
         host.apply(log_of::<Hosts<false>>([(1, text.to_owned())]).runs);
         host.step(ALL);
         let mut written = begin_snapshot(&mut host).write();
-        let results = written.read_back(&mut |_, _| has_room);
-        assert_eq!(matches!(results[..], [(_, ReadBack::Skipped { .. })]), !has_room);
+        let results = Loadability::default().check_snapshot(&mut written, &mut |_, _| has_room);
+        assert_eq!(matches!(results[..], [Finding { decision: Decision::KeepUnchecked { .. }, .. }]), !has_room);
         assert_eq!(host.end_snapshot(written).unwrap().is_ok(), counts, "{results:?}");
     }
 }
@@ -140,7 +140,7 @@ fn the_human_readable_encoding_waits_for_the_last_node_of_an_earlier_release() {
         host.apply(log.runs.clone());
         let raising = host.step(ALL).unwrap().unannounced.unwrap().into_iter().find(|entry| entry.format.is_some());
         let mut written = begin_snapshot(host).write();
-        written.read_back(&mut |_, _| true);
+        Loadability::default().check_snapshot(&mut written, &mut |_, _| true);
         (raising, host.end_snapshot(written).unwrap().is_ok())
     };
     assert_eq!(follow(&mut host, &log), (None, false));
@@ -180,8 +180,8 @@ fn a_read_back_that_runs_out_of_room_is_skipped() {
     host.step(ALL);
     let mut written = begin_snapshot(&mut host).write();
     let mut answers = [true, true, true, false].into_iter();
-    let results = written.read_back(&mut |_, _| answers.next().unwrap());
-    assert!(matches!(results[..], [(_, ReadBack::Skipped { .. })]), "{results:?}");
+    let results = Loadability::default().check_snapshot(&mut written, &mut |_, _| answers.next().unwrap());
+    assert!(matches!(results[..], [Finding { decision: Decision::KeepUnchecked { .. }, .. }]), "{results:?}");
     assert!(host.end_snapshot(written).unwrap().is_ok());
 }
 

@@ -8,4 +8,5 @@ pub(super) mod journal;
 pub(super) mod lock;
 pub(super) mod state_machine;
 pub(super) mod to_apply;
+#[expect(clippy::module_inception, reason = "the main type of the folder")]
 pub(super) mod typed;

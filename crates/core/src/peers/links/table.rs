@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::address_book::AddressBook;
+use crate::base::invariant::{Broken, require};
 use crate::base::mutants::mutant;
 use crate::base::random::Random;
 use crate::base::sorted::{VecMap, VecSet};
@@ -193,6 +194,17 @@ impl Links {
         })
     }
 
+    pub(crate) fn check(&self) -> Result<(), Broken> {
+        let mut count = 0;
+        for (id, link) in self.links.iter() {
+            if let LinkState::Outbound { peer, .. } = &link.state {
+                require(self.outbound.get(peer) == Some(id), "each outbound link is listed under its peer")?;
+                count += 1;
+            }
+        }
+        require(count == self.outbound.len(), "only outbound links are listed as such")
+    }
+
     pub(super) fn warn(&mut self, subject: Subject, text: String) {
         self.events.push_back(LinkEvent::Warning(subject, text));
     }
@@ -222,5 +234,23 @@ impl Links {
             Some(LinkState::Inbound { hello, .. }) => self.events.push_back(LinkEvent::InboundDown(hello.from)),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_that_is_listed_wrongly_is_found() {
+        let (peer, id) = (NodeId(2), LinkId(1));
+        let mut links = Links::new(Codec::Protobuf, 8, Duration::from_secs(1), Random::new(1));
+        let state = LinkState::Outbound { peer, nonce: Nonce(1), to: ([127, 0, 0, 1], 1).into(), window_used: 0 };
+        links.links.insert(id, Link::unproven(Instant::ZERO, state));
+        assert!(links.check().is_err());
+        links.outbound.insert(peer, id);
+        assert_eq!(links.check(), Ok(()));
+        links.links.remove(&id);
+        assert!(links.check().is_err());
     }
 }

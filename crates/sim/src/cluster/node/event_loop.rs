@@ -13,7 +13,7 @@ use crate::cluster::clock::{FOREVER, MILLISECOND, SECOND};
 use crate::cluster::network::Endpoint;
 use crate::cluster::trouble::{CrashPoint, PlannedCrash};
 use crate::cluster::{Cluster, Moment, Place, Scenario};
-use crate::run::trace::digest;
+use crate::run::trace::{TraceEvent, digest};
 
 /// A throttled process runs for this time between its pauses.
 const THROTTLED_RUNS: u64 = 20 * MILLISECOND;
@@ -296,17 +296,17 @@ impl<S: Scenario> Cluster<S> {
     }
 
     fn trace_output(&mut self, endpoint: Endpoint, output: &Output) {
-        let (tag, word) = match output {
-            Output::Datagram { bytes, .. } => (2, digest(bytes)),
-            Output::Frame { bytes, .. } => (3, digest(bytes)),
-            Output::Write(write) => (4, write.seq.0 ^ write.runs.len() as u64),
-            Output::Apply(runs) => (5, runs.first().map_or(0, |run| run.first().0)),
-            Output::Connect { link, .. } => (6, link.0),
-            Output::Submitted { request, .. } => (7, request.0),
-            Output::ReadReady { request, .. } => (8, request.0),
-            _ => (9, 0),
+        let (event, word) = match output {
+            Output::Datagram { bytes, .. } => (TraceEvent::Datagram, digest(bytes)),
+            Output::Frame { bytes, .. } => (TraceEvent::Frame, digest(bytes)),
+            Output::Write(write) => (TraceEvent::Write, write.seq.0 ^ write.runs.len() as u64),
+            Output::Apply(runs) => (TraceEvent::Apply, runs.first().map_or(0, |run| run.first().0)),
+            Output::Connect { link, .. } => (TraceEvent::Connect, link.0),
+            Output::Submitted { request, .. } => (TraceEvent::Submitted, request.0),
+            Output::ReadReady { request, .. } => (TraceEvent::ReadReady, request.0),
+            _ => (TraceEvent::OtherOutput, 0),
         };
-        self.trace.event(self.now, [tag, endpoint.place as u64, word], || {
+        self.trace.event(self.now, event, [endpoint.place as u64, word], || {
             let what = match output {
                 Output::Datagram { to, bytes } => format!("datagram of {} bytes to {to}", bytes.len()),
                 Output::Frame { link, bytes, .. } => format!("frame of {} bytes on link {}", bytes.len(), link.0),

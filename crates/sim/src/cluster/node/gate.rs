@@ -1,6 +1,6 @@
-//! The node port of a process in a cluster with a key. It calls the same code as the driver: datagrams, handshakes and
-//! the first record of each stream are really sealed. Later frames are not, because that would cost much time and show
-//! nothing new.
+//! The cluster port of a process in a cluster with a key. It calls the same code as the driver: datagrams, handshakes
+//! and the first record of each stream are really sealed. Later frames are not, because that would cost much time and
+//! show nothing new.
 
 use std::collections::{BTreeMap, BTreeSet};
 

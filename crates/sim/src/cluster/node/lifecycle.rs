@@ -20,6 +20,7 @@ use crate::cluster::clock::{DRIFT_MAX, MILLISECOND};
 use crate::cluster::network::Endpoint;
 use crate::cluster::{Cluster, Discovery, Moment, Place, Scenario};
 use crate::run::plan::{Concern, stream};
+use crate::run::trace::TraceEvent;
 
 /// Keeping a snapshot takes about this many disk calls, and a batch half as many. A crash during a write comes before
 /// one of them, chosen at random.
@@ -47,7 +48,7 @@ impl<S: Scenario> Cluster<S> {
         self.stats.starts += 1;
         let identity = &opened.1.identity;
         let last = opened.1.log.last();
-        self.trace.event(self.now, [12, place as u64, last.index.0], || {
+        self.trace.event(self.now, TraceEvent::Started, [place as u64, last.index.0], || {
             format!("n{} starts: generation {}, log to {last}, {:?}", place + 1, identity.generation, identity.phase)
         });
         self.checkers.on_opened(endpoint, &opened.1)?;
@@ -98,7 +99,7 @@ impl<S: Scenario> Cluster<S> {
 
     /// Ends a process at once, also one that has not got beyond opening its store.
     pub(crate) fn end_process(&mut self, place: usize, power_loss: bool) {
-        self.trace.event(self.now, [14, place as u64, u64::from(power_loss)], || {
+        self.trace.event(self.now, TraceEvent::Ended, [place as u64, u64::from(power_loss)], || {
             format!("n{} {}", place + 1, if power_loss { "loses power" } else { "crashes" })
         });
         let start = self.places[place].starts;

@@ -12,7 +12,7 @@ use slimcluster_core::base::sorted::VecSet;
 use slimcluster_core::io::write_queue::Job;
 use slimcluster_core::io::{Input, LinkId, RequestId, Tenure};
 use slimcluster_core::log::storage::Recovered;
-use slimcluster_core::machine::{Applied, Budget, Host, NewSnapshot, Waiting};
+use slimcluster_core::machine::{Applied, Budget, Host, Loadability, NewSnapshot, Waiting};
 use slimcluster_core::node::{Node, NodeOptions};
 use slimcluster_core::raft::{self, Observed};
 use slimcluster_core::wire::message::PeerMessage;
@@ -42,7 +42,7 @@ pub struct Process<A> {
     /// The reading of the machine's clock when the process started. The process counts its own time from there.
     clock_zero: u64,
     pub node: Node,
-    /// Seals and opens everything that passes the node port. `None` in a world without keys.
+    /// Seals and opens everything that passes the cluster port. `None` in a world without keys.
     pub gate: Option<Gate>,
     pub app: A,
     /// The node at the other end of each link (connection) on which something has arrived.
@@ -74,6 +74,7 @@ pub struct Process<A> {
     pub applying_until: Option<u64>,
     /// The snapshot that is being written.
     pub snapshot: Option<NewSnapshot>,
+    pub loadability: Loadability,
     /// The next index that the node will pass to apply.
     pub next_apply: Index,
     /// How many requests of the operator have no answer yet.
@@ -137,6 +138,7 @@ impl<A> Process<A> {
             host,
             applying_until: None,
             snapshot: None,
+            loadability: Loadability::default(),
             next_apply: Index(0),
             changes: 0,
             reads: Vec::new(),
@@ -166,6 +168,8 @@ impl<A> Process<A> {
     }
 
     pub fn check_invariants(&mut self) -> Verdict {
+        let checked = self.node.check().and_then(|()| self.host.check());
+        checked.map_err(|broken| Violation::of("invariants of the node", broken.to_string()))?;
         let Some(raft) = self.node.raft() else { return Ok(()) };
         let broken = |fatal: raft::Fatal| Violation::of("invariants of Raft", fatal.to_string());
         raft::check_state(raft).map_err(broken)?;

@@ -14,6 +14,7 @@ use crate::cluster::clock::MILLISECOND;
 use crate::cluster::network::Endpoint;
 use crate::cluster::trouble::{CrashPoint, PlannedCrash};
 use crate::cluster::{Cluster, Moment, Place, Scenario};
+use crate::run::trace::TraceEvent;
 
 /// A snapshot that is written by its own thread takes less time than this many writes of the log.
 const PIECES: u64 = 32;
@@ -96,7 +97,8 @@ impl<S: Scenario> Cluster<S> {
         }
         for input in process.finish_log(now) {
             let seq = if let Input::Written(seq) = &input { seq.0 } else { 0 };
-            self.trace.event(now, [10, place as u64, seq], || format!("n{} disk: {input:?}", place + 1));
+            self.trace
+                .event(now, TraceEvent::DiskDone, [place as u64, seq], || format!("n{} disk: {input:?}", place + 1));
             match &input {
                 Input::Written(seq) => {
                     self.checkers.on_written(place, *seq)?;
@@ -207,7 +209,11 @@ impl<S: Scenario> Cluster<S> {
     fn write_snapshot(&mut self, endpoint: Endpoint) {
         let Some(process) = self.process(endpoint) else { return };
         let Some(snapshot) = process.snapshot.take() else { return };
-        let Some(taken) = process.host.end_snapshot(snapshot.write()) else { return };
+        let mut written = snapshot.write();
+        // Memory is short for every fourth snapshot or so. The choice takes no random number from the other draws.
+        let has_room = !process.host.applied().0.is_multiple_of(4);
+        process.loadability.check_snapshot(&mut written, &mut |_, _| has_room);
+        let Some(taken) = process.host.end_snapshot(written) else { return };
         sometimes(if taken.is_ok() { Situation::SnapshotTaken } else { Situation::SnapshotGivenUp });
         self.deliver(endpoint, Input::SnapshotTaken(taken));
     }
@@ -219,7 +225,7 @@ impl<S: Scenario> Cluster<S> {
         let ready = process.ready_reads();
         let is_done = through.next() >= process.next_apply;
         self.checkers.on_applied(endpoint, &applied)?;
-        self.trace.event(self.now, [11, endpoint.place as u64, through.0], || {
+        self.trace.event(self.now, TraceEvent::Applied, [endpoint.place as u64, through.0], || {
             format!("n{} applied through {through}", endpoint.place + 1)
         });
         self.deliver(endpoint, Input::Applied(applied));

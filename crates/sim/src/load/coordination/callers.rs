@@ -10,9 +10,7 @@ use slimcluster_core::{Generation, Index, Instant, MachineId, NodeId, WallTime};
 
 use super::ledger::{LEDGER, Ledger};
 use super::watchers::Feed;
-
-/// The requests of these callers have numbers from here on. Those of the load are lower.
-pub(super) const REQUESTS: u64 = 1 << 62;
+use crate::load::caller_kind::CallerKind;
 
 /// The callers of one process.
 pub struct Callers {
@@ -73,7 +71,7 @@ impl Callers {
     pub(super) fn begin(&mut self, question: Question) -> RequestId {
         self.last_request += 1;
         self.asked.insert(self.last_request, question);
-        RequestId(REQUESTS | self.last_request)
+        CallerKind::Coordination.request(self.last_request)
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Coordination) -> T) -> Option<T> {

@@ -9,13 +9,14 @@ use slimcluster_core::base::random::Random;
 use slimcluster_core::coordination::{Command, Condition, Fence, Holder, KeyEvent, KeyWrite, Lifetime, Reply};
 use slimcluster_core::io::{Input, RequestId};
 
-use super::callers::{Callers, Question, REQUESTS};
+use super::callers::{Callers, Question};
 use super::records::Searched;
 use super::watchers::apply;
 use crate::checkers::linearizability::{KeyAnswer, KeyCall, Record};
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::SECOND;
 use crate::cluster::network::Endpoint;
+use crate::load::caller_kind::CallerKind;
 use crate::world::World;
 use crate::world::phase::Phase;
 
@@ -164,7 +165,7 @@ impl World {
 
     /// A read was refused, and has no effect.
     pub(crate) fn give_up_search(&mut self, endpoint: Endpoint, request: RequestId) {
-        let number = request.0.checked_sub(REQUESTS);
+        let number = CallerKind::Coordination.number_of(request);
         let asked = self.callers(endpoint).zip(number).and_then(|(callers, number)| callers.asked.remove(&number));
         if let Some(Question::Searched(call)) = asked {
             self.scenario.records.searched.records[call] = None;
@@ -173,7 +174,7 @@ impl World {
 
     /// The replica of the process may be read now. Returns false if the request belongs to the load.
     pub(crate) fn read_searched_key(&mut self, endpoint: Endpoint, request: RequestId) -> bool {
-        let Some(number) = request.0.checked_sub(REQUESTS) else { return false };
+        let Some(number) = CallerKind::Coordination.number_of(request) else { return false };
         let Some(callers) = self.callers(endpoint) else { return true };
         let Some(Question::Searched(call)) = callers.asked.remove(&number) else { return true };
         let found = callers.read(|state| {

@@ -4,11 +4,12 @@ use slimcluster_core::coordination::{Command, Coordination};
 use slimcluster_core::io::{CommandKind, Commands, Input, Outcome, RequestId};
 use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
 
-use super::callers::{Callers, Question, REQUESTS};
+use super::callers::{Callers, Question};
 use super::ledger::LEDGER;
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::MILLISECOND;
 use crate::cluster::network::Endpoint;
+use crate::load::caller_kind::CallerKind;
 use crate::load::workload::machine_id;
 use crate::world::World;
 use crate::world::phase::Phase;
@@ -78,7 +79,7 @@ impl World {
 
     /// Returns `None` if the request belongs to the load.
     pub(crate) fn on_answer(&mut self, endpoint: Endpoint, request: RequestId, outcome: &Outcome) -> Option<Verdict> {
-        let number = request.0.checked_sub(REQUESTS)?;
+        let number = CallerKind::Coordination.number_of(request)?;
         let question = self.callers(endpoint).and_then(|callers| callers.asked.remove(&number));
         let reply = match outcome {
             Outcome::Committed { .. } if matches!(question, Some(Question::Line(_))) => None,

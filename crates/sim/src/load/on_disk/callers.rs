@@ -13,11 +13,10 @@ use super::watched::Shared;
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::MILLISECOND;
 use crate::cluster::network::Endpoint;
+use crate::load::caller_kind::CallerKind;
 use crate::world::World;
 use crate::world::phase::Phase;
 
-/// The requests of these callers have numbers from here on. Those of the load are lower, those of coordination higher.
-pub const REQUESTS: u64 = 1 << 61;
 /// The longest pause between two operations of a process.
 const THINK_MAX: u64 = 300 * MILLISECOND;
 /// A process begins no operation while this many have no outcome.
@@ -87,7 +86,7 @@ impl World {
         let Some(copy) = process.and_then(|process| process.app.on_disk.as_mut()) else { return };
         let Some((commands, callers)) = copy.command(id).zip(copy.callers()) else { return };
         callers.last_request += 1;
-        let request = RequestId(REQUESTS | callers.last_request);
+        let request = CallerKind::OnDisk.request(callers.last_request);
         callers.asked.insert(request.0, (now, if is_read { Question::Read(floor) } else { Question::Line(id) }));
         let by_lease = self.parameters.is_by_lease(request);
         let input = if is_read { Input::Read { request, by_lease } } else { Input::Submit { request, commands } };

@@ -16,7 +16,6 @@ mod replica;
 mod transfer;
 mod watched;
 
-pub use callers::REQUESTS;
 pub use copy::DiskCopy;
 pub use file::{File, INCOMING, full_or_failed};
 pub use history::History;

@@ -16,6 +16,7 @@ use crate::cluster::network::Endpoint;
 use crate::faults::states::Harm;
 use crate::load::pages::Program;
 use crate::run::plan::{Concern, stream};
+use crate::run::trace::TraceEvent;
 use crate::world::{Notes, Place, World};
 
 /// A step makes about this many disk calls. A crash during a step comes before one of them.
@@ -103,7 +104,7 @@ impl World {
         let readable = copy.replica.readable();
         let trouble = copy.replica.trouble().cloned();
         let index = readable.map_or(0, |bookmark| bookmark.index().0);
-        self.trace.event(now, [50, endpoint.place as u64, index], || {
+        self.trace.event(now, TraceEvent::DiskMachineStep, [endpoint.place as u64, index], || {
             format!("n{} replica: {readable:?}, {trouble:?}, {step:?}", endpoint.place + 1)
         });
         self.check_state(endpoint)?;

@@ -8,6 +8,7 @@ use slimcluster_core::{Index, Instant};
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::MILLISECOND;
 use crate::cluster::network::Endpoint;
+use crate::run::trace::TraceEvent;
 use crate::world::World;
 
 /// The wait for a response that does not come.
@@ -88,7 +89,7 @@ impl World {
             Some(Ok(Fetched::Nothing)) if asks < ASKS_MAX => (PAUSE, peer, asks + 1),
             _ => (PAUSE, next, 0),
         };
-        self.trace.event(now, [51, endpoint.place as u64, peer as u64], || {
+        self.trace.event(now, TraceEvent::DiskMachineTransfer, [endpoint.place as u64, peer as u64], || {
             format!("n{} fetches: {fetched:?}, next from n{}", endpoint.place + 1, peer + 1)
         });
         if fetched == Some(Ok(Fetched::Whole)) {

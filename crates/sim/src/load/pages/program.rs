@@ -22,7 +22,7 @@ use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::cluster::disk::Mounted;
 use crate::cluster::network::Endpoint;
-use crate::load::on_disk::REQUESTS;
+use crate::load::caller_kind::CallerKind;
 use crate::run::parameters::Parameters;
 use crate::world::phase::Phase;
 use crate::world::{Place, World};
@@ -123,7 +123,7 @@ impl Program {
 
     pub(super) fn next_request(&mut self) -> RequestId {
         self.last_request += 1;
-        RequestId(REQUESTS | self.last_request)
+        CallerKind::OnDisk.request(self.last_request)
     }
 
     /// Every second leader gets the writes of all nodes.

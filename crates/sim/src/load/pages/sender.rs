@@ -13,7 +13,7 @@ use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::cluster::network::Endpoint;
 use crate::run::parameters::log_uniform;
-use crate::run::trace::digest;
+use crate::run::trace::{TraceEvent, digest};
 use crate::world::World;
 
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl World {
 
     fn send_page_command(&mut self, endpoint: Endpoint, command: &Command) -> Verdict {
         let bytes = rmp_serde::to_vec_named(command).map_err(|error| Violation::of("encoding", error.to_string()))?;
-        self.trace.event(self.now, [52, endpoint.place as u64, digest(&bytes)], || {
+        self.trace.event(self.now, TraceEvent::PagesSent, [endpoint.place as u64, digest(&bytes)], || {
             format!("n{} sends {:.260}", endpoint.place + 1, format!("{command:?}").as_str())
         });
         let serial = command.serial;
@@ -117,7 +117,7 @@ impl World {
     fn fail_page_command(&mut self, endpoint: Endpoint, serial: u64, error: &PageError) -> Verdict {
         let Some(program) = self.program(endpoint) else { return Ok(()) };
         program.application.pages.on_failure(serial, error);
-        self.trace.event(self.now, [53, endpoint.place as u64, serial], || {
+        self.trace.event(self.now, TraceEvent::PagesGivenUp, [endpoint.place as u64, serial], || {
             format!("n{} gives up its command {serial}: {error:?}", endpoint.place + 1)
         });
         self.run_program(endpoint)

@@ -22,7 +22,7 @@ use crate::run::options::RunOptions;
 use crate::run::parameters::CLUSTER_ID;
 use crate::run::plan::{Concern, Plan, stream};
 use crate::run::stats::Stats;
-use crate::run::trace::{Trace, digest};
+use crate::run::trace::{Trace, TraceEvent, digest};
 
 /// The time that discovery takes.
 const DISCOVERY: u64 = MILLISECOND;
@@ -172,7 +172,8 @@ impl Cluster {
         };
         let rng_seed = rng.next();
         let address = *address;
-        self.trace.event(now, [12, seat as u64, endpoint.start], || format!("m{seat} starts at {address}"));
+        self.trace
+            .event(now, TraceEvent::Started, [seat as u64, endpoint.start], || format!("m{seat} starts at {address}"));
         let node = Node::new(options, recovered, rng_seed, Instant::ZERO);
         let node = node.map_err(|reason| Violation::of("recovery", reason))?;
         let member = &mut self.seats[seat];
@@ -191,7 +192,7 @@ impl Cluster {
     /// Ends the process of a member. The others must learn its new state, `process`.
     pub(super) fn end(&mut self, seat: usize, process: ProcessState) {
         let endpoint = self.endpoint(seat);
-        self.trace.event(self.now, [14, seat as u64, 0], || format!("m{seat} ends: {process:?}"));
+        self.trace.event(self.now, TraceEvent::Ended, [seat as u64, 0], || format!("m{seat} ends: {process:?}"));
         self.seats[seat].node = None;
         self.seats[seat].process = process;
         self.stats.crashes += 1;
@@ -251,7 +252,7 @@ impl Cluster {
     fn on_packet(&mut self, packet: Packet) -> Verdict {
         let Some((endpoint, arrival)) = self.network.arrive(self.now, packet) else { return Ok(()) };
         if let Arrival::Datagram(from, bytes) = &arrival {
-            self.trace.event(self.now, [1, endpoint.place as u64, digest(bytes)], || {
+            self.trace.event(self.now, TraceEvent::Arrival, [endpoint.place as u64, digest(bytes)], || {
                 format!("m{} <- datagram of {} bytes from {from}", endpoint.place, bytes.len())
             });
         }
@@ -289,7 +290,7 @@ impl Cluster {
         let place = endpoint.place;
         match output {
             Output::Datagram { to, bytes } => {
-                self.trace.event(self.now, [2, place as u64, digest(&bytes)], || {
+                self.trace.event(self.now, TraceEvent::Datagram, [place as u64, digest(&bytes)], || {
                     format!("m{place} -> datagram of {} bytes to {to}", bytes.len())
                 });
                 self.claims.on_datagram(endpoint, cluster_tag(CLUSTER_ID), &bytes)?;
@@ -303,7 +304,8 @@ impl Cluster {
             }
             Output::Discover => self.at(self.now + DISCOVERY, Event::Discovered(endpoint)),
             Output::Event(event) => {
-                self.trace.event(self.now, [9, place as u64, 0], || format!("m{place}: {event:?}"));
+                self.trace
+                    .event(self.now, TraceEvent::OtherOutput, [place as u64, 0], || format!("m{place}: {event:?}"));
                 self.verdicts.on_event(id, &event)?;
             }
             Output::Connect { link, to } => self.network.connect(self.now, endpoint, link, to),

@@ -20,7 +20,7 @@ use crate::run::parameters::{CLUSTER_ID, log_uniform};
 use crate::run::plan::{Concern, stream};
 use crate::run::simulation::Simulation;
 use crate::run::stats::Stats;
-use crate::run::trace::Trace;
+use crate::run::trace::{Trace, TraceEvent};
 
 /// At the beginning, all members start within this time.
 const GATHERED: u64 = 5 * SECOND;
@@ -45,7 +45,9 @@ impl Simulation for Cluster {
                 break;
             }
             let mut rng = stream(self.plan.seed, Concern::Act, number as u64);
-            self.trace.event(self.now, [40, number as u64, act as u64], || format!("act {number}: {act:?}"));
+            self.trace.event(self.now, TraceEvent::GossipAct, [number as u64, act as u64], || {
+                format!("act {number}: {act:?}")
+            });
             self.play(act, number, &mut rng)?;
             self.settle()?;
         }

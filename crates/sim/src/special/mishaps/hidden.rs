@@ -6,6 +6,7 @@ use slimcluster_core::io::{Change, ProblemKind, Role};
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::run::parameters::log_uniform;
+use crate::run::trace::TraceEvent;
 use crate::special::fleet::{EPOCH, Fleet};
 
 const YEAR: u64 = 365 * 86_400 * SECOND;
@@ -36,7 +37,9 @@ impl Fleet {
         }
         let disk = &self.places[damaged].disk;
         let file = if self.rng.chance(2, 3) { disk.rot(&mut self.rng) } else { disk.break_sector(&mut self.rng) };
-        self.trace.event(self.now, [40, damaged as u64, 0], || format!("p{damaged}: damage hits {file:?}"));
+        self.trace.event(self.now, TraceEvent::HiddenDamage, [damaged as u64, 0], || {
+            format!("p{damaged}: damage hits {file:?}")
+        });
         self.run_for(60 * SECOND)?;
         self.wait("old damage costs no vote", 0, |fleet| {
             [damaged, replaced].into_iter().find(|pod| !fleet.is_ready(*pod)).map(|pod| format!("p{pod} is not ready"))

@@ -11,6 +11,7 @@ use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::cluster::disk::SimDisk;
 use crate::run::parameters::CLUSTER_ID;
+use crate::run::trace::TraceEvent;
 use crate::special::fleet::{EPOCH, Fleet};
 
 const BACKUP: &str = "backup";
@@ -54,7 +55,7 @@ impl Fleet {
     }
 
     fn make_only_voter(&mut self, pod: usize, mut wal: Wal) -> Result<ClusterUuid, Violation> {
-        self.trace.event(self.now, [41, pod as u64, 0], || format!("p{pod} becomes the only voter"));
+        self.trace.event(self.now, TraceEvent::Recovery, [pod as u64, 0], || format!("p{pod} becomes the only voter"));
         let id = self.fresh_ids(pod).node;
         let uuid = make_only_voter(&mut wal, id, &self.places[pod].name, WallTime(EPOCH + self.now));
         let uuid = uuid.map_err(|error| broken(pod, error))?;

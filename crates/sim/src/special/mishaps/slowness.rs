@@ -6,6 +6,7 @@ use slimcluster_core::{Durability, Term};
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{FOREVER, MILLISECOND, SECOND};
 use crate::run::parameters::log_uniform;
+use crate::run::trace::TraceEvent;
 use crate::special::fleet::Fleet;
 
 pub(super) const HEALTHY_SYNC: u64 = 2 * MILLISECOND;
@@ -80,7 +81,7 @@ impl Fleet {
             self.places[pod].trouble.stands = stands - self.rng.below(stands / 10 + 1);
             self.move_away(pod, &pods, round_trip);
         }
-        self.trace.event(self.now, [20, sync, round_trip], || {
+        self.trace.event(self.now, TraceEvent::Slowness, [sync, round_trip], || {
             format!("{sync} us a sync, {round_trip} us a round trip, pauses of {stands} us")
         });
         self.start(&pods, SECOND);

@@ -13,6 +13,7 @@ use crate::checkers::{Verdict, Violation};
 use crate::cluster::Place;
 use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::run::parameters::NODES_MAX;
+use crate::run::trace::TraceEvent;
 use crate::special::fleet::{Fleet, Pod};
 
 /// A node answers each request of the operator within this time, also without a leader.
@@ -66,7 +67,7 @@ impl<'a> Operator<'a> {
 
     pub(super) fn take(&mut self, step: &Step) -> Verdict {
         let fleet = &mut *self.fleet;
-        fleet.trace.event(fleet.now, [20, step.verb as u64, 0], || format!("operator: {step}"));
+        fleet.trace.event(fleet.now, TraceEvent::OperatorStep, [step.verb as u64, 0], || format!("operator: {step}"));
         fleet.stats.faults.count("operator-step");
         let numbers = &step.numbers[..];
         let number = numbers.first().copied().unwrap_or_default();

@@ -8,6 +8,7 @@ use crate::checkers::Verdict;
 use crate::cluster::Place;
 use crate::cluster::clock::{FOREVER, MILLISECOND, SECOND};
 use crate::run::parameters::NODES_MAX;
+use crate::run::trace::TraceEvent;
 use crate::special::fleet::EPOCH;
 
 /// The faults that last at present.
@@ -89,7 +90,9 @@ impl Operator<'_> {
         let (place, ailment) = (*place, *ailment);
         let Place { process: Some(process), disk, trouble, clock, .. } = &mut fleet.places[place] else { return };
         *since = Some(fleet.now);
-        fleet.trace.event(fleet.now, [40, place as u64, 0], || format!("operator: n{} has {ailment:?}", place + 1));
+        fleet.trace.event(fleet.now, TraceEvent::Ailment, [place as u64, 0], || {
+            format!("operator: n{} has {ailment:?}", place + 1)
+        });
         match ailment {
             Ailment::FullDisk => disk.limit_space(Some(0)),
             Ailment::HungDisk => trouble.stuck_disk_until = FOREVER,

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use slimcluster_core::io::Input;
 use slimcluster_core::log::format::LogFormat;
 use slimcluster_core::log::storage::Baseline;
-use slimcluster_core::machine::{Applied, Budget, CommandStatus, Doubts, Host, Machine, Waiting};
+use slimcluster_core::machine::{Applied, Budget, CommandStatus, Doubts, Finding, Host, Machine, Waiting};
 use slimcluster_core::{CommandId, Generation, Index, LogTime, NodeId, Run};
 use tokio::sync::oneshot;
 
@@ -221,10 +221,10 @@ impl<O: ApplyObserver> SharedApplier<O> {
     }
 
     /// Runs on the snapshot thread, and reports the result of a job to the host.
-    fn on_finished(&self, finished: SnapshotJobResult) {
+    fn on_finished(&self, (finished, findings): (SnapshotJobResult, Vec<Finding>)) {
         let Applier { host, observer, .. } = &mut *self.applier();
-        let checks = match finished {
-            SnapshotJobResult::Snapshot { written, checks } => {
+        match finished {
+            SnapshotJobResult::Snapshot(written) => {
                 // `None` if a newer snapshot has replaced this one, or if an on-disk state machine must sync first. In
                 // the latter case, `take_snapshot` reports it later.
                 if let Some(taken) = host.end_snapshot(written) {
@@ -234,16 +234,14 @@ impl<O: ApplyObserver> SharedApplier<O> {
                     // This wakes the apply thread, which begins the next snapshot.
                     self.shared.disks.wake_host();
                 }
-                checks
             }
             SnapshotJobResult::Sample { sampled, cost } => {
                 // The host adapts the period of the samples to their processor time.
                 host.end_sample(&sampled, cost);
                 observer.on_sample(sampled.sample, sampled.is_requested);
-                sampled.checks
             }
-        };
-        checks.into_iter().for_each(|(machine, check)| observer.on_checked(&self.shared, &machine, check));
+        }
+        findings.iter().for_each(|finding| observer.on_checked(&self.shared, finding));
     }
 
     /// Does one job. Returns true for [`Job::End`].
@@ -462,7 +460,7 @@ mod tests {
     use bytes::Bytes;
     use slimcluster_core::log::snapshots::MemorySnapshots;
     use slimcluster_core::machine::{
-        CODEC_MESSAGE_PACK, Codec as _, MachineEntry, MachineError, MessagePack, Sample, SessionEntry, Typed,
+        CODEC_MESSAGE_PACK, Codec as _, MachineEntry, MessagePack, Sample, SessionEntry, Typed,
     };
     use slimcluster_core::{
         Block, GroupId, Index, LogId, LogTime, MachineId, RunHeader, RunKind, SessionId, Term, WallTime,
@@ -492,7 +490,7 @@ mod tests {
         fn change_owner(&mut self, _: NodeId, _: Generation) {}
         fn before_publish(&mut self, _: &Shared) {}
         fn after_publish(&mut self, _: Index) {}
-        fn on_checked(&mut self, _: &Shared, _: &str, _: Result<(), MachineError>) {}
+        fn on_checked(&mut self, _: &Shared, _: &Finding) {}
         fn on_sample(&mut self, _: Sample, _: bool) {}
     }
 

@@ -1,10 +1,10 @@
-//! Encrypts and authenticates all traffic of the node port with the cluster key. It does not interpret the bytes.
+//! Encrypts and authenticates all traffic of the cluster port with the cluster key. It does not interpret the bytes.
 //!
 //! To *seal* is to encrypt and authenticate, and to *open* is to decrypt and verify. The crate `slimcluster-seal` has
 //! the cryptography; this file adds the I/O. Each datagram is sealed by itself. A stream begins with a handshake, which
 //! yields the keys of its session. A node without a key passes all bytes on as plaintext.
 //!
-//! The *node port* is the port for traffic between nodes. The *dialler* opens a stream, and sends the *opening*: the
+//! The *cluster port* is the port for traffic between nodes. The *dialler* opens a stream, and sends the *opening*: the
 //! first message of the handshake. The acceptor sends the *answer*. The `Purpose` of a stream says whether it carries
 //! Raft or forwarded HTTP requests.
 

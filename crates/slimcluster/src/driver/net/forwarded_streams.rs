@@ -1,4 +1,4 @@
-//! Encrypted connections between nodes that carry forwarded HTTP requests. They use the node port, like the *links*
+//! Encrypted connections between nodes that carry forwarded HTTP requests. They use the cluster port, like the *links*
 //! that carry Raft.
 //!
 //! The event loop's thread only does the I/O of the handshake, and a side thread computes the key exchange. The stream

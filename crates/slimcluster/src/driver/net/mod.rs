@@ -1,7 +1,7 @@
 //! The sockets of a node. Their tasks run on the thread of the event loop.
 //!
 //! * `network` is the one value that the event loop uses.
-//! * `encryption` encrypts and authenticates everything that passes the node port.
+//! * `encryption` encrypts and authenticates everything that passes the cluster port.
 //! * `links` are the connections to peers; `datagrams` receives datagrams.
 //! * `forwarded_streams` hands the connections for forwarded HTTP requests to the application's runtime.
 //! * `resolve` asks the discovery sources for the addresses of peers.

@@ -39,11 +39,11 @@ pub(crate) struct Probes {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct AdvertisedServer {
     node: NodeId,
-    /// The node port (for Raft and gossip). `http` is the address of the HTTP server.
+    /// The cluster port (for Raft and gossip). `http` is the address of the HTTP server.
     address: SocketAddr,
     http: String,
     /// `Custom` is the application's own server. `Plain` is that of `Cluster::serve`, and `Sealed` is the same if it
-    /// also accepts encrypted connections through the node port.
+    /// also accepts encrypted connections through the cluster port.
     server: HttpServer,
 }
 

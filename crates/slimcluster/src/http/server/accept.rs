@@ -1,8 +1,8 @@
 //! The accept loop of the HTTP server, and the task that serves HTTP/1.1 or HTTP/2 on each connection.
 //!
-//! Connections come from the TCP listener, or from other nodes through the node port (the port of Raft and gossip). The
-//! latter are encrypted (*sealed*). In a graceful shutdown, each connection waits briefly for requests that are already
-//! on their way, and then finishes its running requests.
+//! Connections come from the TCP listener, or from other nodes through the cluster port (the port of Raft and gossip).
+//! The latter are encrypted (*sealed*). In a graceful shutdown, each connection waits briefly for requests that are
+//! already on their way, and then finishes its running requests.
 
 use std::convert::Infallible;
 use std::io;

@@ -98,9 +98,9 @@ impl Cluster {
         })
     }
 
-    /// Publishes the HTTP address by gossip. With a cluster key, also accepts encrypted requests through the node port
-    /// (the port of Raft and gossip). The gossip also names the kind of server: `Sealed` with such encryption, `Plain`
-    /// without, and `Custom` for one that the application runs itself.
+    /// Publishes the HTTP address by gossip. With a cluster key, also accepts encrypted requests through the cluster
+    /// port (the port of Raft and gossip). The gossip also names the kind of server: `Sealed` with such encryption,
+    /// `Plain` without, and `Custom` for one that the application runs itself.
     fn advertise_listener(&self, listener: &TcpListener, server: &mut Server) -> io::Result<()> {
         let bound = listener.local_addr()?;
         let own = self.self_node();

@@ -1,5 +1,5 @@
 //! A cluster with a key, attacked from outside. The nodes are processes. The attacker has standard sockets, and a
-//! recording of everything that passes between the node ports. It does not have the key.
+//! recording of everything that passes between the cluster ports. It does not have the key.
 
 mod attack;
 mod nodes;

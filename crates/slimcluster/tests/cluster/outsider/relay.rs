@@ -1,4 +1,4 @@
-//! Relays between the node ports. They record everything.
+//! Relays between the cluster ports. They record everything.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
