@@ -1,8 +1,5 @@
-//! Generates the book's reference of the program `slimcluster` from its `--help`. An option that several commands
-//! share is described once, and the later commands link there.
+//! Generates the book's list of the commands of the program `slimcluster` from its `--help`.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::{Result, output_of};
@@ -14,15 +11,16 @@ const INTRODUCTION: &str = "\
 
 <!-- `cargo xtask cli-page --write` generates this page. Change the help in crates/cli or crates/options. -->
 
-This page has the `--help` of every command. [Operate a cluster](../operate/operations.md) shows how to install the CLI,
-and how to use it.
+```sh
+slimcluster sql --help
+```
 
-## Common options
+`--help` explains each command with its options. This page only lists them, and
+[Operate a cluster](../operate/operations.md) shows how to install the CLI.
 
-Most commands call a running cluster, and take these options:
+| Command | Purpose | Options |
+|---|---|---|
 ";
-const COMMON: &str = "Common options";
-const COLUMNS: usize = 100;
 
 /// Returns whether the page is up to date. With `writes`, it is rewritten first.
 pub fn compare(writes: bool) -> Result<bool> {
@@ -30,7 +28,7 @@ pub fn compare(writes: bool) -> Result<bool> {
     let tool = crate::test_programs::build()?.into_iter().find(|it| !it.profile.test && it.target.name == TOOL);
     let mut helps = Vec::new();
     collect(&tool.ok_or("the CLI was not built")?.executable, TOOL, &mut helps)?;
-    let page = page(&helps)?;
+    let page = INTRODUCTION.to_owned() + &helps.iter().map(row).collect::<String>();
     let path = Path::new(crate::ROOT).join(PAGE);
     if writes {
         std::fs::write(&path, &page)?;
@@ -56,107 +54,18 @@ fn collect(tool: &Path, command: &str, helps: &mut Vec<Help>) -> Result<()> {
     subcommands.iter().try_for_each(|name| collect(tool, &format!("{command} {name}"), helps))
 }
 
-fn page(helps: &[Help]) -> Result<String> {
-    let all_parts = || helps.iter().flat_map(|help| parts(&help.text));
-    // The heading under which each option is described.
-    let mut homes = BTreeMap::new();
-    let mut common = String::new();
-    for part in all_parts().filter(|part| option_name(part).is_some()) {
-        let is_common = all_parts().filter(|other| words(other) == words(&part)).count() * 2 > helps.len();
-        if is_common && homes.insert(words(&part), COMMON.to_owned()).is_none() {
-            common += &part;
-        }
-    }
-    let mut page = format!("{INTRODUCTION}\n{}", code_block(&common));
-    helps.iter().try_for_each(|help| describe(help, &mut homes, &mut page))?;
-    Ok(page)
+fn row(Help { command, text }: &Help) -> String {
+    let first_line = text.lines().next().unwrap_or_default();
+    let purpose = first_line.split(". ").next().unwrap_or_default().trim_end_matches('.').replace('|', "\\|");
+    let options = text.lines().filter_map(option_name).filter(|name| *name != "--help");
+    let options: Vec<String> = options.map(|name| format!("`{name}`")).collect();
+    format!("| `{command}` | {purpose} | {} |\n", options.join(" "))
 }
 
-fn describe(help: &Help, homes: &mut BTreeMap<String, String>, page: &mut String) -> Result<()> {
-    let heading = format!("`{}`", help.command);
-    let mut shown = String::new();
-    let mut described_elsewhere = BTreeMap::<String, Vec<String>>::new();
-    for part in parts(&help.text) {
-        if let Some(name) = option_name(&part) {
-            let home = homes.entry(words(&part)).or_insert_with(|| heading.clone());
-            if *home != heading {
-                described_elsewhere.entry(home.clone()).or_default().push(format!("`{name}`"));
-                continue;
-            }
-        }
-        shown += &part;
-    }
-    let level = "#".repeat(help.command.split(' ').count().max(2));
-    write!(page, "\n{level} {heading}\n\n{}", code_block(&shown))?;
-    for (home, names) in described_elsewhere {
-        let anchor = home.to_lowercase().replace('`', "").replace(' ', "-");
-        let introduction = if home == COMMON { "" } else { "Options as in " };
-        write!(page, "\n{}", wrapped(&format!("{introduction}[{home}](#{anchor}): {}.", names.join(", "))))?;
-    }
-    Ok(())
-}
-
-/// Splits a help into options with their descriptions, and other lines. Leaves out `--help`, which every command has.
-fn parts(help: &str) -> Vec<String> {
-    let mut parts: Vec<String> = Vec::new();
-    for line in help.lines() {
-        // In clap's long layout, a description stands under its option, and an empty line may follow.
-        let is_description = line.trim().is_empty() || line.starts_with("        ");
-        match parts.last_mut() {
-            Some(option) if is_description && option_name(option).is_some() => *option += &format!("{line}\n"),
-            _ => parts.push(format!("{line}\n")),
-        }
-    }
-    parts.retain(|part| option_name(part) != Some("--help"));
-    parts
-}
-
-/// Returns the long name, if the part describes an option.
-fn option_name(part: &str) -> Option<&str> {
-    let is_option = part.starts_with("  -") || part.starts_with("      --");
-    part.split_whitespace().take(2).find(|word| is_option && word.starts_with("--"))
-}
-
-/// The same option has other gaps in another command, because clap aligns the descriptions.
-fn words(part: &str) -> String {
-    part.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-/// Drops each heading that has lost all its options, and puts one empty line before the others.
-fn code_block(help: &str) -> String {
-    let lines: Vec<&str> = help.lines().collect();
-    let mut text = String::new();
-    for (number, line) in lines.iter().enumerate() {
-        let begins_section = !line.is_empty() && !line.starts_with(' ');
-        let next_line = lines[number + 1..].iter().find(|next| !next.trim().is_empty());
-        if begins_section && line.ends_with(':') && !next_line.is_some_and(|next| next.starts_with(' ')) {
-            continue;
-        }
-        if begins_section && !text.is_empty() {
-            text = format!("{}\n\n", text.trim_end());
-        }
-        text += &wrapped(line);
-    }
-    format!("```text\n{}\n```\n", text.trim_end())
-}
-
-/// A terminal wraps long lines, but a browser does not. Further lines begin under the description of their option.
-fn wrapped(line: &str) -> String {
-    let line = line.trim_end();
-    let indent = line.rfind("  ").map_or(0, |gap| gap + 2);
-    let (name, description) = line.split_at(indent);
-    let mut text = name.to_owned();
-    let mut column = indent;
-    for word in description.split(' ') {
-        if column > indent {
-            let fits = column + 1 + word.len() <= COLUMNS;
-            text += &if fits { " ".to_owned() } else { format!("\n{:indent$}", "") };
-            column = if fits { column + 1 } else { indent };
-        }
-        text += word;
-        column += word.len();
-    }
-    text + "\n"
+/// Returns the long name, if the line describes an option.
+fn option_name(line: &str) -> Option<&str> {
+    let is_option = line.starts_with("  -") || line.starts_with("      --");
+    line.split_whitespace().take(2).find(|word| is_option && word.starts_with("--"))?.split('[').next()
 }
 
 #[cfg(test)]
@@ -164,69 +73,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_description_continues_under_its_beginning() {
-        let long = "x".repeat(COLUMNS - 9);
-        assert_eq!(wrapped(&format!("  --a  b {long} c d  ")), format!("  --a  b {long}\n       c d\n"));
-        assert_eq!(wrapped("   "), "\n");
-    }
-
-    #[test]
-    fn a_shared_option_is_described_once() {
-        let helps = [
-            ("t a", "      --url  Address\n      --all  Every job\n  -h, --help  Help\n\nExit codes: 0\n"),
-            ("t b", "      --url\n          Address\n\n      --all\n          Every job\n"),
-            ("t c", "      --url    Address\n      --all    Every key\n"),
-            ("t d", "  -h, --help  Help\n"),
-        ];
-        let helps = helps.map(|(command, text)| Help {
-            command: command.to_owned(),
-            text: format!("Usage: {command}\n\nOptions:\n{text}"),
-        });
-        let expected = "
-```text
-      --url  Address
-```
-
-## `t a`
-
-```text
-Usage: t a
-
-Options:
-      --all  Every job
-
-Exit codes: 0
-```
-
-[Common options](#common-options): `--url`.
-
-## `t b`
-
-```text
-Usage: t b
-```
-
-[Common options](#common-options): `--url`.
-
-Options as in [`t a`](#t-a): `--all`.
-
-## `t c`
-
-```text
-Usage: t c
-
-Options:
-      --all    Every key
-```
-
-[Common options](#common-options): `--url`.
-
-## `t d`
-
-```text
-Usage: t d
-```
-";
-        assert_eq!(page(&helps).unwrap(), format!("{INTRODUCTION}{expected}"));
+    fn a_row_has_the_first_sentence_and_the_names_of_the_options() {
+        let text = "Lists a|b. Then more\n\nOptions:\n      --url <URL>\n          --not one\n  -a, --all[=<BOOL>]  \
+                    Every job\n  -h, --help  Help\n";
+        let help = Help { command: "t a".to_owned(), text: text.to_owned() };
+        assert_eq!(row(&help), "| `t a` | Lists a\\|b | `--url` `--all` |\n");
     }
 }

@@ -69,10 +69,8 @@ fn methods(tree: &Tree) -> BTreeSet<String> {
 
 /// The command `agent` has all options of a node.
 fn options(tree: &Tree) -> BTreeSet<String> {
-    let agent = tree.get(CLI).and_then(|page| page.split("\n## ").find(|it| it.starts_with("`slimcluster agent`")));
-    let options =
-        agent.unwrap_or_default().lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next());
-    options.map(|name| format!("`--{name}`")).collect()
+    let agent = tree.get(CLI).and_then(|page| page.lines().find(|row| row.starts_with("| `slimcluster agent`")));
+    agent.unwrap_or_default().split(' ').filter(|word| word.starts_with("`--")).map(str::to_owned).collect()
 }
 
 fn variables(tree: &Tree) -> BTreeSet<String> {
@@ -118,7 +116,7 @@ fn the_book_names_every_setting_status_and_exit_code() {
 
 #[test]
 fn each_kind_of_name_is_missed() {
-    let cli = "\n## `slimcluster agent`\n      --key <KEY>\n## `slimcluster run`\n      --other";
+    let cli = "| `slimcluster agent` | Runs | `--key` |\n| `slimcluster run` | Runs | `--other` |";
     let source = "\
 const EXIT_REFUSED: u8 = 2;
 impl ClusterBuilder {
