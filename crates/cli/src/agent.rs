@@ -27,7 +27,7 @@ pub fn arguments() -> Vec<Arg> {
         filled_argument(&variables::REQUIRE_TOKEN).num_args(0..=1).default_missing_value("true"),
         filled_argument(&variables::MEMORY_LIMIT),
         filled_argument(&QUEUE_BYTES_MAX),
-        argument(&backup::TARGET),
+        argument(&backup::TARGET).hide_env_values(true),
         argument(&backup::KEY_FILE).hide_env_values(true),
         argument(&backup::SCHEDULE),
         argument(&backup::KEEP),

@@ -60,7 +60,7 @@ pub fn arguments() -> [Arg; 7] {
         filled_argument(&ADDRESS),
         filled_argument(&ADVERTISE).requires("etcd"),
         filled_argument(&CERT).requires_all(["etcd", "etcd_key"]),
-        filled_argument(&KEY).requires("etcd_cert"),
+        filled_argument(&KEY).hide_env_values(true).requires("etcd_cert"),
         filled_argument(&CLIENT_CA).requires("etcd_cert"),
         filled_argument(&USER).hide_env_values(true).requires("etcd"),
         filled_argument(&BYTES_MAX).requires("etcd"),
@@ -72,6 +72,11 @@ pub fn arguments() -> [Arg; 7] {
 pub fn bind(options: &Options, requires_token: bool) -> Result<Option<Server>, StartError> {
     let lookup = lookup(options);
     let Some(address) = ADDRESS.read(lookup)? else { return Ok(None) };
+    // The usual error for a wrong path would print the key.
+    if let Some(file) = [CERT, KEY].iter().find(|file| lookup(file.name).is_some_and(|it| it.contains("PRIVATE KEY"))) {
+        let (value, problem) = ("a private key".to_owned(), "give the path of its file".to_owned());
+        return Err(StartError::Option { option: file.name, value, problem });
+    }
     let mut builder = Server::builder(address);
     // Each `fold` calls the builder's method only if the option was given.
     builder = ADVERTISE.read(lookup)?.into_iter().fold(builder, ServerBuilder::advertise);

@@ -27,9 +27,10 @@ pub fn argument<T>(variable: &Variable<T>) -> Arg {
 
 /// Like [`argument`], but an empty value on the command line is a mistake. Otherwise it would count as not set, and
 /// `--etcd-user "$TYPO"` would switch the password off.
-pub fn filled_argument<T>(variable: &Variable<T>) -> Arg {
-    argument(variable).value_parser(|text: &str| match settings::clean(text) {
-        "" => Err("give a value, or leave the option out"),
+pub fn filled_argument<T: 'static>(variable: &Variable<T>) -> Arg {
+    let parse = variable.parse;
+    argument(variable).value_parser(move |text: &str| match settings::clean(text) {
+        "" => Err(parse(text).err().unwrap_or_else(|| "give a value that is not empty".to_owned())),
         _ => Ok(text.to_owned()),
     })
 }

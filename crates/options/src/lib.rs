@@ -197,6 +197,7 @@ mod tests {
             &format!("{NODE} --seeds a:1 --port 70000"),
             &format!("{NODE} --multicast 127.0.0.1"),
             &format!("{NODE} --seeds a:1 --port="),
+            &format!("{NODE} --seeds a:1 --zone="),
             &format!("{NODE} --seeds a:1 --transport udp"),
             "--name n1 --seeds a:1",
             "demo --name n1",

@@ -123,7 +123,7 @@ impl Options {
 /// The options that a whole program has beside [`Options`]. A part of a command line lacks them, because the program
 /// may use their names.
 pub fn further_arguments() -> Vec<Arg> {
-    [argument(&BUILD), argument(&ZONE)].into_iter().chain(Timing::arguments()).collect()
+    [argument(&BUILD), filled_argument(&ZONE)].into_iter().chain(Timing::arguments()).collect()
 }
 
 /// Adds the values of further options.

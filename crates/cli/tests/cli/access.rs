@@ -187,3 +187,11 @@ fn an_agent_founds_no_cluster_beside_a_silent_seed() {
     drop(silent);
     slimcluster_harness::until(super::PATIENCE, "a cluster", || agent.is_ready());
 }
+
+#[test]
+fn a_private_key_in_the_place_of_its_path_is_not_printed() {
+    let key = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----";
+    let settings = [("ETCD", "127.0.0.1:0"), ("ETCD_CERT", "cert.pem"), ("ETCD_KEY", key)];
+    let said = Single::new().start(&settings).unwrap_err();
+    assert!(said.contains("SLIMCLUSTER_ETCD_KEY") && !said.contains("c2VjcmV0"), "{said}");
+}
