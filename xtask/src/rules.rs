@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn each_rule_finds_its_violations() {
         let leader = "crates/core/src/raft/leader.rs";
-        assert_eq!(violations(layers, leader, "use crate::{NodeId, swim::Member};"), 1);
+        assert_eq!(violations(layers, "crates/core/src/swim/a.rs", "use crate::{NodeId, raft::Role};"), 1);
         assert_eq!(violations(layers, leader, "use std::fs;\nfs::read(path);"), 1);
         assert_eq!(violations(layers, leader, "// See `swim::Member`.\nuse super::my_node::Node;"), 0);
         assert_eq!(violations(layers, leader, "#[cfg(test)]\nmod tests {\n    use crate::wire::Codec;"), 0);

@@ -12,8 +12,7 @@
 //!
 //! Reading order: `state`, `group` (requests of the application), `inputs`, `turn`, `commands`, `reads`, `questions`,
 //! `snapshots`, `configuration`, `leadership`, `incompatible_nodes`, `readiness` (whether this node can work),
-//! `monitor` (its health),
-//! `shutdown`.
+//! `monitor` (its health), `shutdown`.
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 //!
@@ -40,10 +39,10 @@
 //!    node, and to `apply`. The leader requests its own write and the messages to its peers at the same time.
 //! 4. `log_threads/wal_thread.rs` writes and fsyncs the run when `core/src/io/write_queue.rs` says so. `net/links.rs`
 //!    combines the frames for a peer into few socket writes. The disk and the peers may acknowledge in any order.
-//! 5. `raft/progress.rs` records which entries each peer has stored, and `raft/quorum.rs` finds those that a majority
+//! 5. `raft/progress.rs` records which entries each peer has stored, and `log/quorum.rs` finds those that a majority
 //!    has stored. Only entries of the leader's own term are committed by this count.
-//! 6. On every node, `group/apply_thread.rs` passes the committed run to `machine/host.rs`, which applies it under one
-//!    lock (`machine/to_apply.rs`) and keeps the replies.
+//! 6. On every node, `group/apply_thread.rs` passes the committed run to `host/host.rs`, which applies it under one
+//!    lock (`typed/to_apply.rs`) and keeps the replies.
 //! 7. On the node that submitted the command, the outcomes of the batch return through `commands/proposals.rs`, and
 //!    `driver/answers.rs` wakes the callers.
 //!

@@ -7,9 +7,8 @@
 //! The *configuration* is the list of voters and learners. A *generation* counts the starts of a node, and a *nonce* is
 //! the random id of one process. A *lane* is one of the three send queues of a link.
 //!
-//! Reading order:  `links` (dials, greetings, frames), `echoes` (round trips and silent
-//! links), `generations` (processes on old copies of a data directory), `releases` (peers of older releases),
-//! [`topics`] (messages of the application).
+//! Reading order: `links` (dials, greetings, frames), `echoes` (round trips and silent links), `generations` (processes
+//! on old copies of a data directory), `releases` (peers of older releases), [`topics`] (messages of the application).
 //!
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator.

@@ -86,7 +86,7 @@ impl Deployment {
         let Some(data) = self.data else { return Ok(()) };
         let problem = match self.is_ephemeral {
             true => {
-                "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; unset that variable, or leave SLIMCLUSTER_DATA empty"
+                "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; turn it off, or leave SLIMCLUSTER_DATA empty"
             }
             false => "this program keeps all data in memory, so a stop loses it; turn on SLIMCLUSTER_EPHEMERAL instead",
         };

@@ -123,7 +123,7 @@ impl Pace {
         Pace { interval, ..self }
     }
 
-    /// At a call with the long interval, the running step has just planned its next call. Later steps need the short one.
+    /// With the long interval, the running step has just planned its next call. Later steps need the short one.
     pub fn called(self, is_watching: bool) -> Self {
         let is_short = self.interval == Interval::Short;
         let interval = if is_short && self.calls_left == 1 && !is_watching { Interval::Long } else { Interval::Short };

@@ -2,7 +2,7 @@
 //!
 //! An announcement (a machine entry) is a log entry in which a node says which commands of one state machine its build
 //! can read. The first one gives the machine its id. An announcement can also raise the format version of the log. A
-//! command is applied only if all nodes have announced that they can read it; see `machine/readable.rs`.
+//! command is applied only if all nodes have announced that they can read it; see `builds/readable.rs`.
 
 use super::host::Host;
 use super::outcome::Waiting;
