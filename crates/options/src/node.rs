@@ -77,9 +77,9 @@ impl Options {
             self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         // Validate the options early. The timing is left out, because only `serve` may know all of it.
-        if let Err(error) =
-            slimcluster_quic::from_variables(|name| self.variable(name).filter(|_| !Timing::includes(name)))
-        {
+        let timing = Timing::arguments();
+        let is_timing = |name| timing.iter().any(|argument| *argument.get_id() == id_of(name));
+        if let Err(error) = slimcluster_quic::from_variables(|name| self.variable(name).filter(|_| !is_timing(name))) {
             return Err(report_failure(error.into()));
         }
         // Check the HTTP address now, because a node that has joined would have to leave again.

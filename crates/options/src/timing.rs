@@ -5,7 +5,7 @@ use slimcluster::settings::variables::{
     ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, PROBE_INTERVAL, PROBE_TIMEOUT, SUSPICION_MULT,
 };
 
-use crate::arguments::{Texts, argument, id_of, part_of_a_command_line};
+use crate::arguments::{Texts, argument, part_of_a_command_line};
 
 /// The timing of Raft and SWIM, as a part of a larger command line. [`run`](crate::run) has these options already.
 #[derive(Clone, Debug, Default)]
@@ -24,10 +24,6 @@ impl Timing {
             argument(&PROBE_TIMEOUT),
             argument(&SUSPICION_MULT),
         ]
-    }
-
-    pub(crate) fn includes(variable: &str) -> bool {
-        Timing::arguments().iter().any(|argument| *argument.get_id() == id_of(variable))
     }
 
     fn of(matches: &ArgMatches) -> Result<Self, clap::Error> {

@@ -24,11 +24,11 @@ pub struct Variable<T> {
     /// Parses a value. Its error is the remedy, such as "give true or false". A parser of your own should begin with
     /// [`clean`](super::clean), so that it ignores white space and quotes like ours.
     pub parse: fn(&str) -> Result<T, String>,
-    /// What stands for the value in the help of a command line, such as `DIR`. An option without one is a switch.
+    /// The name of the value in the help of a command line, such as `DIR`. An option without one is a switch.
     pub placeholder: Option<&'static str>,
     /// The text that a command line uses if it gets none. [`Variable::read`] ignores it.
     pub default: Option<&'static str>,
-    /// The allowed values, if they are a few words.
+    /// The allowed values, if they are a few words. Otherwise it is empty.
     pub words: &'static [&'static str],
     help: &'static str,
 }

@@ -35,11 +35,11 @@ impl From<Result<(), MachineError>> for Load {
     }
 }
 
-/// What one state means for a snapshot that contains it.
+/// The decision about a snapshot, as far as one of its states is concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     Keep,
-    /// The state has this encoded size.
+    /// The state was too large to check. `bytes` is its encoded size.
     KeepUnchecked {
         bytes: u64,
     },
