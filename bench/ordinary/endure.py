@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Runs three nodes of `ordinary` for hours, with SQL, jobs, keys, a state machine, backups and log shipping.
+"""Runs three nodes of `ordinary` for hours, with SQL, tenants, jobs, keys, a state machine and backups.
 
+Tenants come and go, and the nodes ship their log.
 Two nodes are killed or restarted in turn, and the first one never is. The run fails if a write is lost, if the backups
 stop, or if the first node's peaks still grow from the second third of the run to the last. The backup target keeps
 an hour of the log, so its size counts only in a run of 100 minutes or more. The nodes inherit the variables of
@@ -29,8 +30,8 @@ from nodes import (
     wait_for,
 )
 
-PARTS = ["jobs", "keys", "machine", "sql"]
-WRITES_PER_SECOND = 120
+PARTS = ["jobs", "keys", "machine", "tenants", "sql"]
+WRITES_PER_SECOND = 150
 FAULT_EVERY_SECONDS = 150
 BACKUP_AGE_SECONDS_MAX = 300
 BACKUPS = {"BACKUP_SCHEDULE": "*/2 * * * *", "BACKUP_KEEP": "3", "BACKUP_LOG": "1h"}

@@ -6,6 +6,8 @@
 
 mod machine;
 mod sql;
+#[cfg(feature = "tenants")]
+mod tenants;
 
 use axum::extract::Path;
 use axum::routing::{get, post};
@@ -30,9 +32,11 @@ async fn main() -> std::result::Result<(), BoxError> {
             "machine" => machines(&cluster, &part, 1).await?,
             "machines" => machines(&cluster, &part, 20).await?,
             "sql" => sql::routes(&cluster).await?,
+            #[cfg(feature = "tenants")]
+            "tenants" => tenants::routes(&cluster).await?,
             "jobs" => jobs(&cluster).await?,
             "keys" => keys(&cluster),
-            _ => return Err(format!("{part:?} is no part: give machine, machines, sql, jobs or keys").into()),
+            _ => return Err(format!("{part:?} is no part: give machine, machines, sql, tenants, jobs or keys").into()),
         };
         app = app.nest(&format!("/{part}"), routes);
     }

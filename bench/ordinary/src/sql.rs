@@ -12,7 +12,7 @@ use tokio::task::block_in_place;
 
 use crate::Write;
 
-const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS orders (client, number, receipt, UNIQUE (client, number))";
+pub const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS orders (client, number, receipt, UNIQUE (client, number))";
 const KEPT_ORDERS: i64 = 2_000;
 
 pub async fn routes(cluster: &Cluster) -> Result<Router, BoxError> {
@@ -34,7 +34,7 @@ pub async fn routes(cluster: &Cluster) -> Result<Router, BoxError> {
     Ok(Router::new().route("/{client}/{number}", post(write)).layer(db.confirm_layer()))
 }
 
-fn order(connection: &mut Connection, client: u32, number: i64) -> rusqlite::Result<i64> {
+pub fn order(connection: &mut Connection, client: u32, number: i64) -> rusqlite::Result<i64> {
     let transaction = connection.transaction()?;
     let highest = "SELECT coalesce(max(number), 0) FROM orders WHERE client = ?";
     let stored = transaction.query_row(highest, [client], |row| row.get(0))?;
