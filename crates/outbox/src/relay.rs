@@ -30,6 +30,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// time between two rounds. Jobs that come one at a time do not wait.
 const COLLECT_FOR: Duration = Duration::from_millis(8);
 
+/// A relay begins with batches of about this size, and doubles that after each batch. On a slow network, a large batch
+/// can cost the leader its hold, and is then rejected. If each leader began with one, no job would ever move.
+const FIRST_BATCH_BYTES: usize = 128 << 10;
+const BATCH_BYTES_MAX: usize = 2 << 20;
+
 pub(crate) struct Relay {
     table: Table,
     /// The program has started this outbox on this node. Otherwise the relay creates no table.
@@ -37,6 +42,7 @@ pub(crate) struct Relay {
     last_reason: Option<String>,
     queues: Queues,
     hold: Hold,
+    batch_bytes: usize,
     blocked: BTreeMap<String, Blocked>,
     stats: Arc<RelayStats>,
     problem: Option<ShownProblem>,
@@ -72,7 +78,17 @@ enum Round {
 impl Relay {
     pub fn new(table: Table, queues: Queues, hold: Hold, is_named: bool) -> Self {
         let (blocked, stats) = Default::default();
-        Relay { table, is_named, last_reason: None, queues, hold, blocked, stats, problem: None }
+        Relay {
+            table,
+            is_named,
+            last_reason: None,
+            queues,
+            hold,
+            batch_bytes: FIRST_BATCH_BYTES,
+            blocked,
+            stats,
+            problem: None,
+        }
     }
 
     /// Runs as long as the database has an outbox. It retries after errors itself, because a leader task that returns
@@ -159,6 +175,7 @@ impl Relay {
             // Retry a blocked queue with one row only, because its push will probably fail again.
             match self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await {
                 Ok(moved) => {
+                    self.batch_bytes = BATCH_BYTES_MAX.min(2 * self.batch_bytes);
                     moved_in_all += moved;
                     has_backlog |= moved < rows;
                 }
@@ -186,7 +203,7 @@ impl Relay {
     async fn move_batch(&self, queue: &str, rows_max: usize) -> Result<u64, BoxError> {
         // The intake is the queue's interface for pushes with receipts.
         let intake = Intake::new(&self.queues, queue, &self.table.relay_name(), &self.hold)?;
-        let rows = self.table.batch(queue, rows_max).await?;
+        let rows = self.table.batch(queue, rows_max, self.batch_bytes).await?;
         // The queue takes rows from the front, until it refuses one.
         let (queued_count, refusal) = intake.push(&rows).await;
         if queued_count > 0 {

@@ -50,8 +50,6 @@ const QUEUES: &str = "
 /// The relay pushes only this many first rows of a queue, so only they can have receipts. A later build must not lower
 /// this: it would forget receipts whose rows still exist, and push those jobs twice.
 pub(crate) const BATCH_ROWS_MAX: usize = 256;
-/// One batch has no further row after this many bytes of payloads.
-const BATCH_BYTES: usize = 2 << 20;
 
 /// The name of the dispatcher's task, and the beginning of the name of each relay.
 pub(crate) const TASK: &str = "slimcluster/outbox";
@@ -153,15 +151,15 @@ impl Table {
         self.0.query(first_rows("token", BATCH_ROWS_MAX), vec![queue.to_owned()]).await
     }
 
-    /// The first rows of a queue: at most `rows_max`, and about [`BATCH_BYTES`].
-    pub async fn batch(&self, queue: &str, rows_max: usize) -> Result<Vec<Pending>> {
+    /// The first rows of a queue: at most `rows_max`, and none after `bytes` of payloads.
+    pub async fn batch(&self, queue: &str, rows_max: usize, bytes: usize) -> Result<Vec<Pending>> {
         let sizes = first_rows("position, bytes", rows_max);
         // `earlier` is the size of the rows before each one. It is 0 for the first row, so a batch is never empty.
         let sql = format!(
             "SELECT json_array(token, options, payload) FROM slimcluster_outbox WHERE queue = ?1 AND position <= (
                 SELECT max(position) FROM (
                     SELECT position, total(bytes) OVER (ORDER BY position) - bytes AS earlier FROM ({sizes}))
-                WHERE earlier < {BATCH_BYTES})
+                WHERE earlier < {bytes})
             ORDER BY position"
         );
         self.query(sql, vec![queue.to_owned()]).await

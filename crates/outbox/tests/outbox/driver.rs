@@ -82,6 +82,21 @@ async fn a_crash_between_push_and_deletion_adds_no_job_even_after_a_year() {
     test[0].until_no_receipts().await;
 }
 
+/// On a slow network, a large first batch would cost each new leader its hold.
+#[tokio::test]
+async fn a_new_relay_begins_with_one_large_job() {
+    let test = start(1).await;
+    let node = test.nodes().next().unwrap();
+    let large: Queue<String> = Queues::attach(node).await.unwrap().queue("large").unwrap();
+    let job = || param(&large, "x".repeat(200_000)).unwrap();
+    let connection = test[0].connect();
+    connection.execute_batch(&format!("{KEEP_ROWS}; BEGIN IMMEDIATE")).unwrap();
+    (0..3).for_each(|_| assert_eq!(connection.execute(INSERT, [job()]), Ok(1)));
+    connection.execute_batch("COMMIT").unwrap();
+    eventually(HANG, "a blocked relay", async || has_metric(node, "blocked_queues", 1)).await;
+    assert_eq!(take(&large).await.len(), 1);
+}
+
 #[tokio::test]
 async fn an_idle_relay_writes_nothing() {
     let test = start(1).await;
