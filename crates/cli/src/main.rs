@@ -105,8 +105,9 @@ enum Command {
     /// directories.
     ///
     /// Stop all original nodes first. Without --force, the restored node exits if it finds that the original cluster
-    /// has a leader. Otherwise it replaces that cluster: any original node that it reaches will stop. To test a backup
-    /// safely, use --as, a separate network or a different cluster key.
+    /// has a leader, unless that cluster was itself restored at most ten minutes earlier. Otherwise it replaces that
+    /// cluster: any original node that it reaches will stop. To test a backup safely, use --as, a separate network or a
+    /// different cluster key.
     Restore(recover::RestoreOptions),
     /// Extracts one database or other on-disk state machine from a backup. A database becomes an ordinary SQLite file.
     Extract(recover::ExtractOptions),

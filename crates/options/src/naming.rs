@@ -13,6 +13,8 @@ pub fn with_options(error: &StartError) -> String {
     let text = match error {
         // Cut off the second remedy, `.allow_insecure()`, because the command line has no such option.
         StartError::Insecure { .. } => text.split(", or call ").next().unwrap_or_default(),
+        // The user has set a variable, so the remedy must name variables, too.
+        StartError::Option { option: "the variable", .. } => return text,
         _ => &text,
     };
     let words = text.split(' ').map(|word| {
@@ -31,4 +33,14 @@ fn option_for(variable: &str) -> Option<String> {
     let is_set = std::env::var_os(variable).is_some_and(|value| !settings::clean(&value.to_string_lossy()).is_empty());
     let exists = Options::arguments().iter().any(|known| known.get_long() == Some(&long));
     (is_typed || exists && !is_set).then_some(option)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_misspelled_variable_is_corrected_to_a_variable() {
+        let problem = "it probably stands for SLIMCLUSTER_JOIN: correct its name".to_owned();
+        let error = super::StartError::Option { option: "the variable", value: "SLIMCLUSTER_JION".to_owned(), problem };
+        assert!(super::with_options(&error).contains("for SLIMCLUSTER_JOIN:"));
+    }
 }

@@ -124,6 +124,9 @@ spec:
                 secretKeyRef:
                   name: counter-key
                   key: key
+            # This is the default, but not in 0.1.8. After a rollback to that, a sidecar could let strangers in.
+            - name: SLIMCLUSTER_REQUIRE_TOKEN
+              value: "true"
             - name: SLIMCLUSTER_CLUSTER
               value: counter
             - name: SLIMCLUSTER_NODES
