@@ -46,12 +46,12 @@ struct OpenConnection(*mut sqlite3);
 unsafe impl Send for OpenConnection {}
 
 impl ClientConnection {
-    pub fn new(handle: Handle, value_bytes_max: u64, protects_own_tables: bool) -> Result<Self, SqliteError> {
+    pub fn new(handle: Handle, value_bytes_max: u64, is_tenant: bool) -> Result<Self, SqliteError> {
         #[expect(clippy::arc_with_non_send_sync, reason = "unlike a `Box`, it may move while its value is borrowed")]
         let handle = Arc::new(handle);
         // SAFETY: see `ClientConnection`.
         let restricted = OperatorConnection::new(unsafe { &*Arc::as_ptr(&handle) }, value_bytes_max, None);
-        restricted.callbacks.protects_own_tables.set(protects_own_tables);
+        restricted.callbacks.is_tenant.set(is_tenant);
         restricted.enforce_foreign_keys(true)?;
         // Otherwise a missing column in quotes would read as its own name. SQLite has this switch since 3.29.
         for setting in DOUBLE_QUOTED_STRINGS {

@@ -35,8 +35,8 @@ pub(crate) struct OperatorConnection<'a> {
 
 pub(super) struct Callbacks<'a> {
     should_cancel: Option<&'a dyn Fn() -> bool>,
-    /// No statement or trigger may change the rows of the library's tables.
-    pub protects_own_tables: cell::Cell<bool>,
+    /// No statement or trigger may change the rows of the library's tables, and none may create a trigger or a view.
+    pub is_tenant: cell::Cell<bool>,
     /// A statement may have left state in the connection: a temporary table, an attached one, or a pragma.
     pub has_private_state: cell::Cell<bool>,
     skips_authorizer: cell::Cell<bool>,
@@ -74,7 +74,7 @@ impl<'a> OperatorConnection<'a> {
     pub fn new(handle: &'a Handle, value_bytes_max: u64, should_cancel: Option<&'a dyn Fn() -> bool>) -> Self {
         let callbacks = Rc::new(Callbacks {
             should_cancel,
-            protects_own_tables: false.into(),
+            is_tenant: false.into(),
             has_private_state: false.into(),
             skips_authorizer: false.into(),
             dropped_table: None.into(),
@@ -303,7 +303,9 @@ unsafe extern "C" fn authorize(
     let is_own = |name: Option<&[u8]>| lossy(name).to_ascii_lowercase().starts_with(OWN_NAMES);
     let is_allowed = match action {
         _ if callbacks.skips_authorizer.get() => true,
-        _ if changes_rows && callbacks.protects_own_tables.get() && schema == Some(b"main") && is_own(first) => false,
+        _ if changes_rows && callbacks.is_tenant.get() && schema == Some(b"main") && is_own(first) => false,
+        // The program's own connections would run this code without a time limit.
+        SQLITE_CREATE_TRIGGER | SQLITE_CREATE_VIEW => !callbacks.is_tenant.get(),
         // `VACUUM` attaches a temporary file, which has no name.
         SQLITE_ATTACH => first == Some(b""),
         SQLITE_PRAGMA => {

@@ -15,7 +15,7 @@ use crate::{Cause, Failure};
 const MESSAGE_CHARS_MAX: usize = 400;
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 const REFUSED: &str = "this is refused: a client reaches no other file, has only harmless pragmas, and with the token \
-                       of one database cannot change the tables slimcluster_*";
+                       of one database cannot change the tables slimcluster_*, or create a trigger or a view";
 
 #[derive(Debug, Serialize, thiserror::Error)]
 #[error("{message}")]

@@ -145,8 +145,7 @@ impl Executor<'_> {
         if self.transaction.is_read_only && self.is_in_transaction() {
             return Err(SqlError::new("SQLITE_READONLY", "this transaction only reads: begin one that may write"));
         }
-        // The authorizer sees neither the new name of a table, nor the body of a new trigger, which the program's own
-        // connections would run. Both must spell the name.
+        // The authorizer does not see the new name of a table, but the statement must spell it.
         if self.is_tenant && !changes_rows && sql.to_ascii_lowercase().contains(OWN_NAMES) {
             return Err(SqlError::refused());
         }

@@ -225,6 +225,8 @@ async fn the_token_of_a_database_reaches_nothing_else() {
         "INSERT INTO orders VALUES (1)",
         "ALTER TABLE t RENAME TO 'slimcluster_jobs'",
         "CREATE TRIGGER later AFTER INSERT ON t BEGIN INSERT INTO [SLIMCLUSTER_outbox] VALUES (4); END",
+        "CREATE TRIGGER endless AFTER INSERT ON t BEGIN SELECT 1; END",
+        "CREATE VIEW endless AS WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT max(n) FROM r",
         "PRAGMA writable_schema = ON",
         "PRAGMA hard_heap_limit = 1",
         &format!("ATTACH '{}' AS copy", file.display()),

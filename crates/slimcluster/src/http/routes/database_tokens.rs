@@ -1,7 +1,8 @@
 //! Authorization for SQL over HTTP, and the API tokens that are limited to one database.
 //!
 //! Such a token is `SCOPE.NAME.CREATION.SIGNATURE`. The cluster key signs it, so no node stores it. `CREATION` tells
-//! the database from a later one with the same name.
+//! the database from a later one with the same name. The signature also covers the id of the cluster, because two
+//! clusters may share a key, and count their creations alike.
 
 use std::sync::atomic::Ordering;
 
@@ -40,7 +41,8 @@ pub struct SqlCaller {
 impl<'a> DatabaseToken<'a> {
     /// Returns `None` if the cluster has no key.
     pub fn sign(self, cluster: &Cluster) -> Option<String> {
-        cluster.shared().settings().ring.keys().next().map(|key| self.signed_by(key))
+        let settings = cluster.shared().settings();
+        settings.ring.keys().next().map(|key| self.signed_by(key, &settings.cluster_id))
     }
 
     /// Returns `None` unless an accepted key has signed `given`.
@@ -48,14 +50,16 @@ impl<'a> DatabaseToken<'a> {
         let mut parts = given.split('.');
         let may_write = parts.next()? == "write";
         let token = DatabaseToken { may_write, database: parts.next()?, creation: parts.next()?.parse().ok()? };
-        let has_signed = |key| bool::from(token.signed_by(key).as_bytes().ct_eq(given.as_bytes()));
-        cluster.shared().settings().ring.keys().any(has_signed).then_some(token)
+        let settings = cluster.shared().settings();
+        let has_signed =
+            |key| bool::from(token.signed_by(key, &settings.cluster_id).as_bytes().ct_eq(given.as_bytes()));
+        settings.ring.keys().any(has_signed).then_some(token)
     }
 
     /// Users keep these tokens, so the text must never change.
-    fn signed_by(self, key: &Key) -> String {
+    fn signed_by(self, key: &Key, cluster_id: &str) -> String {
         let claims = format!("{}.{}.{}", if self.may_write { "write" } else { "read" }, self.database, self.creation);
-        format!("{claims}.{:032x}", key.sign(format!("database token {claims}").as_bytes()))
+        format!("{claims}.{:032x}", key.sign(format!("database token {claims} in {cluster_id}").as_bytes()))
     }
 }
 
@@ -95,6 +99,12 @@ mod tests {
     #[test]
     fn the_text_of_a_token_never_changes() {
         let token = DatabaseToken { database: "shop", creation: 7, may_write: true };
-        assert_eq!(token.signed_by(&Key::new(&[1; 32])), "write.shop.7.c00b349da5b855b0d468137de4de6502");
+        assert_eq!(token.signed_by(&Key::new(&[1; 32]), "live"), "write.shop.7.abbbf2412fb550be3d8dd957cd91cab0");
+    }
+
+    #[test]
+    fn clusters_with_one_key_have_different_tokens() {
+        let (token, key) = (DatabaseToken { database: "shop", creation: 7, may_write: true }, Key::new(&[1; 32]));
+        assert_ne!(token.signed_by(&key, "live"), token.signed_by(&key, "staging"));
     }
 }
