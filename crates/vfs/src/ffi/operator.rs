@@ -35,7 +35,7 @@ pub(crate) struct OperatorConnection<'a> {
 
 pub(super) struct Callbacks<'a> {
     should_cancel: Option<&'a dyn Fn() -> bool>,
-    /// No statement or trigger may change the rows of the library's tables, and none may create a trigger or a view.
+    /// The client has one database's token, so it cannot change the library's tables, or create a trigger or a view.
     pub is_tenant: cell::Cell<bool>,
     /// A statement may have left state in the connection: a temporary table, an attached one, or a pragma.
     pub has_private_state: cell::Cell<bool>,
