@@ -26,6 +26,9 @@ pub const CATALOG: &str = "slimcluster/databases";
 /// The head of a backup names each machine on disk, and must fit into 1 MiB.
 pub const LISTED_MAX: usize = 20_000;
 
+/// Keeps the number of a creation exact in JSON.
+const SALT_BOUND: u64 = 1 << 52;
+
 /// A command of the machine [`CATALOG`]. Its names are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatalogCommand {
@@ -65,6 +68,8 @@ pub(super) struct Listed {
     pub name: Arc<str>,
     /// The entry that has created the machine. An adopted one has the default.
     pub created: LogId,
+    /// A random value that tells this creation from one with the same id in another cluster. An adopted one has 0.
+    pub salt: u64,
     pub last_command: Option<LogId>,
 }
 
@@ -119,7 +124,8 @@ impl Catalog {
             CatalogCommand::Create { name } => {
                 // The base keeps the ids unique, although a restore or a disaster recovery reuses log indices.
                 let id = MachineId(cx.era.base + cx.index.0);
-                let listed = Listed { name: name.into(), created: at, last_command: None };
+                let salt = cx.rng().below(SALT_BOUND);
+                let listed = Listed { name: name.into(), created: at, salt, last_command: None };
                 self.insert(id, listed.clone());
                 (CatalogReply::Done, Some(Change::Created(id, listed)))
             }

@@ -68,9 +68,9 @@ impl Slot {
         if let Listing::Listed(id) = self.backlog.listing() { Some(id.0) } else { None }
     }
 
-    /// Like `id`, but `None` for a machine that is older than the catalog.
+    /// Tells this creation from all others, also in other clusters. `None` if it is older than the catalog.
     pub fn creation(&self) -> Option<u64> {
-        self.id().filter(|_| self.backlog.was_created())
+        self.backlog.creation()
     }
 
     /// Like [`Cluster::replicate_on_disk`]. The machine fetches its images on `runtime`.

@@ -50,8 +50,8 @@ pub enum Cause {
     TooLarge = 204,
     /// The disk of this node is full or has no room for a large commit, or the process has no free file descriptor.
     DiskFull = 205,
-    /// The connection URL does not name an attached database, or the program uses an SQLite feature that cannot work in
-    /// a cluster. `docs/reference/sqlite-differences.md` lists those features.
+    /// The connection URL does not name an attached database, the database is removed, or the program uses an SQLite
+    /// feature that cannot work in a cluster. `docs/reference/sqlite-differences.md` lists those features.
     Refused = 206,
 }
 
@@ -92,7 +92,7 @@ impl fmt::Display for Cause {
             Cause::TooSlow => "not committed: the transaction has held up other writers for too long",
             Cause::TooLarge => "not committed: the transaction changes too much",
             Cause::DiskFull => "not committed: the disk is full",
-            Cause::Refused => "not committed: the address is wrong, or this cannot work in a cluster",
+            Cause::Refused => "not committed: the database is unknown or removed, or this cannot work in a cluster",
         })
     }
 }

@@ -257,6 +257,22 @@ async fn the_token_of_a_database_reaches_nothing_else() {
 }
 
 #[tokio::test]
+async fn a_token_opens_nothing_after_a_new_start_with_the_same_key_and_id() {
+    let mut tokens = Vec::new();
+    // Two of these clusters create the database at the same log index.
+    for _ in 0..5 {
+        let test = usual(1).await;
+        test[0].databases.create("tenant").await.unwrap();
+        let client = test[0].client("tenant").await;
+        assert_eq!(client.run(&["SELECT 1"]).await, ["1"]);
+        for token in tokens.iter().cloned() {
+            assert_eq!(Client { token, ..client.clone() }.run(&["SELECT 1"]).await, ["403 UNAUTHORIZED"]);
+        }
+        tokens.push(client.token);
+    }
+}
+
+#[tokio::test]
 async fn a_stream_leaves_nothing_for_the_next_one() {
     let test = usual(1).await;
     let client = test[0].client("shop").await;

@@ -128,6 +128,8 @@ pub(super) struct BacklogState {
     pub(super) is_claimed: bool,
     /// The entry that has created this listed machine, or the default.
     pub(super) created: LogId,
+    /// The random value of that creation.
+    pub(super) salt: u64,
     /// The latest removal of a machine with this name that this backlog has met.
     pub(super) removed: LogId,
     /// The later of these two. Earlier commands, and files that end with one, belong to a removed machine.
@@ -283,9 +285,12 @@ impl Backlog {
         self.lock().is_claimed
     }
 
-    /// Whether a command has created this machine. An adopted one was there before the catalog.
-    pub fn was_created(&self) -> bool {
-        self.lock().created != LogId::default()
+    /// A number that tells this listed machine from each other one with its name, also from one in another cluster.
+    /// An adopted machine has none.
+    pub fn creation(&self) -> Option<u64> {
+        let state = self.lock();
+        let Listing::Listed(id) = state.listing else { return None };
+        (state.created != LogId::default()).then_some(id.0 ^ state.salt)
     }
 
     pub fn is_listable(&self) -> bool {

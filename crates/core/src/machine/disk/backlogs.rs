@@ -341,6 +341,7 @@ impl Backlogs {
         backlog.change(|state| {
             state.listing = Listing::Listed(id);
             state.created = listed.created;
+            state.salt = listed.salt;
             state.begins_after = state.begins_after.max(listed.created);
         });
         Ok(backlog)

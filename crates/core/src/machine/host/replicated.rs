@@ -111,10 +111,8 @@ impl Replicated {
             is_of_kind && !info.has_state && info.name != CATALOG
         };
         let listed = |(id, info): (&MachineId, &MachineInfo)| {
-            (
-                *id,
-                Listed { name: info.name.as_str().into(), created: LogId::default(), last_command: info.last_on_disk },
-            )
+            let name = info.name.as_str().into();
+            (*id, Listed { name, created: LogId::default(), salt: 0, last_command: info.last_on_disk })
         };
         let adopted: Vec<_> = self.machines.iter().filter(|(_, info)| is_adopted(info)).map(listed).collect();
         for (id, listed) in &adopted {

@@ -355,6 +355,7 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
                 id: id.0,
                 name: listed.name.to_string(),
                 created: listed.created.into(),
+                salt: listed.salt,
                 last_command: listed.last_command.map(LogIdRecord::from),
             })
             .collect(),
@@ -445,8 +446,9 @@ pub(in crate::machine) fn read(mut snapshot: PieceReader, applied: Index) -> Res
     let mut catalog = Catalog::default();
     catalog.id = head.catalog.map(MachineId);
     catalog.last_removal = head.last_removal.map(LogId::from).unwrap_or_default();
-    for ListedRecord { id, name, created, last_command } in head.listed {
-        let listed = Listed { name: name.into(), created: created.into(), last_command: last_command.map(LogId::from) };
+    for ListedRecord { id, name, created, last_command, salt } in head.listed {
+        let last_command = last_command.map(LogId::from);
+        let listed = Listed { name: name.into(), created: created.into(), salt, last_command };
         if !catalog.insert(MachineId(id), listed) || machines.contains_key(&MachineId(id)) {
             return Err(MachineError::Malformed("a database that stands there twice"));
         }
@@ -552,6 +554,8 @@ struct ListedRecord {
     created: LogIdRecord,
     #[prost(message, optional, tag = "4")]
     last_command: Option<LogIdRecord>,
+    #[prost(fixed64, tag = "5")]
+    salt: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
