@@ -46,9 +46,12 @@ impl Folder {
         &self.path
     }
 
-    /// Deletes the directory of a removed database. The program's own files stay.
-    pub fn remove(&self, id: &str) {
-        let _ = std::fs::remove_dir(self.path.join(address::file_name(id)));
+    /// Deletes the directory of a removed database, which an earlier process may have created. The program's own files
+    /// stay.
+    pub fn remove(cluster: &Cluster, id: &str) {
+        if let Some(data) = cluster.wal_directory() {
+            let _ = std::fs::remove_dir(data.join(NAME).join(address::file_name(id)));
+        }
     }
 
     fn try_choose(cluster: &Cluster) -> io::Result<Self> {

@@ -219,8 +219,9 @@ impl Replica {
         self.signals.head.send_modify(|_| {});
         registry::on_removed(&self.id);
         self.node.changes.on_removed(&self.signals.name);
-        if let Some(folder) = self.folder.get() {
-            folder.remove(&self.id);
+        // In an earlier process, the id was usually the name.
+        for id in [&self.id, self.name()] {
+            Folder::remove(self.cluster(), id);
         }
         if let Some(watch) = lock(&self.source_watch).take() {
             watch.abort();

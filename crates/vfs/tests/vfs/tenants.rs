@@ -51,6 +51,9 @@ async fn a_majority_creates_and_removes_databases_and_a_returning_node_follows()
     run(&connect(&nodes[2].create("old").await.unwrap()), "CREATE TABLE t (a); INSERT INTO t VALUES (1)");
     assert!(!files_of(folder.path(), 2, "old").is_empty());
     nodes.crash(2).await.unwrap();
+    // The nodes of this process number their addresses, but a process with one node leaves this directory.
+    let in_address = folder.path().join("2/files/old.slimcluster-db");
+    std::fs::create_dir_all(&in_address).unwrap();
     nodes.ready().await.unwrap();
     run(&connect(&nodes[0].create("new").await.unwrap()), &super::fill(400));
     assert!(matches!(nodes[1].create("new").await, Err(Error::Exists { .. })));
@@ -62,6 +65,7 @@ async fn a_majority_creates_and_removes_databases_and_a_returning_node_follows()
     assert_eq!(nodes[2].list().await.unwrap(), ["new"]);
     assert_eq!(count(&connect(&nodes[2].open("new").await.unwrap())), 400);
     wait_until(|| (0..3).all(|node| files_of(folder.path(), node, "old").is_empty()));
+    wait_until(|| !in_address.exists());
 }
 
 #[tokio::test]
