@@ -6,7 +6,7 @@ Two nodes are killed or restarted in turn, and the first one never is. The run f
 stop, or if the first node's peaks still grow from the second third of the run to the last. The backup target keeps
 an hour of the log, so its size counts only in a run of 100 minutes or more. The nodes inherit the variables of
 glibc's allocator: with MALLOC_ARENA_MAX=1, memory that still grows is no freed memory in other arenas.
-Run other work only with `nice -n 19`: it would slow the clients, and the backup target grows once they catch up.
+Run other work only with `nice -n 19`. Otherwise it slows the clients, and the backup target grows when it ends.
 """
 
 import argparse
