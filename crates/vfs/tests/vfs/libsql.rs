@@ -259,7 +259,7 @@ async fn the_token_of_a_database_reaches_nothing_else() {
 #[tokio::test]
 async fn a_token_opens_nothing_after_a_new_start_with_the_same_key_and_id() {
     let mut tokens = Vec::new();
-    // Two of these clusters create the database at the same log index.
+    // The log index of the creation varies a little, so several clusters make a repeated index likely.
     for _ in 0..5 {
         let test = usual(1).await;
         test[0].databases.create("tenant").await.unwrap();

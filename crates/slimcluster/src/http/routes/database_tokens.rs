@@ -1,8 +1,8 @@
 //! Authorization for SQL over HTTP, and the API tokens that are limited to one database.
 //!
 //! Such a token is `SCOPE.NAME.CREATION.SIGNATURE`. The cluster key signs it, so no node stores it. `CREATION` tells
-//! the database from each other one with the same name, unless both are older than the catalog. So the signature also
-//! covers the id of the cluster, because two clusters may share a key.
+//! the database from any other with the same name. It is 0 for all that are older than the catalog, so the signature
+//! also covers the id of the cluster: two clusters may share a key.
 
 use std::sync::atomic::Ordering;
 
