@@ -85,6 +85,11 @@ impl Sender {
 
     /// Sends the next command, and gives older submissions a task each. Returns when the next call is due.
     fn poll(&self) -> Option<Instant> {
+        // The test sends the commands and ends the waits. A command that it holds back would be due again and again.
+        #[cfg(test)]
+        if self.replica.signals.manual_clock.now().is_some() {
+            return None;
+        }
         let mut unpolled = lock(&self.unpolled);
         self.send_next(&mut unpolled);
         let now = self.replica.now();
