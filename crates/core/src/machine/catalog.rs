@@ -68,7 +68,7 @@ pub(super) struct Listed {
     pub name: Arc<str>,
     /// The entry that has created the machine. An adopted one has the default.
     pub created: LogId,
-    /// A random value that tells this creation from one with the same id in another cluster. An adopted one has 0.
+    /// A random value that tells this machine from one with the same id in another cluster.
     pub salt: u64,
     pub last_command: Option<LogId>,
 }

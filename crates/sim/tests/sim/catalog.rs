@@ -379,7 +379,7 @@ struct World {
     /// The rows of each machine that ever existed.
     rows: BTreeMap<u64, Vec<Row>>,
     /// The number in the API tokens of each machine. All nodes must agree on it, also after a snapshot.
-    creations: BTreeMap<u64, Option<u64>>,
+    identities: BTreeMap<u64, Option<u64>>,
     installed: u64,
 }
 
@@ -398,7 +398,7 @@ impl World {
             is_in_force: false,
             ids: [(NAMES[0], ADOPTED_ID)].into(),
             rows: [(ADOPTED_ID, Vec::new())].into(),
-            creations: BTreeMap::new(),
+            identities: BTreeMap::new(),
             installed: 0,
         }
     }
@@ -496,8 +496,8 @@ impl World {
         for Slot { name, backlog, replica, bound, .. } in &mut node.process.slots {
             let Listing::Listed(MachineId(id)) = backlog.listing() else { continue };
             assert_eq!(*bound.get_or_insert(id), id, "a handle of {name} has reached a later machine");
-            let creation = backlog.creation();
-            assert_eq!(*self.creations.entry(id).or_insert(creation), creation, "{name} would refuse its API tokens");
+            let identity = backlog.identity();
+            assert_eq!(*self.identities.entry(id).or_insert(identity), identity, "{name} would refuse its API tokens");
             if replica.readable_through().is_some_and(|through| through >= backlog.awaited()) {
                 let rows = &node.folders[name].files().state.rows;
                 assert!(self.rows[&id].starts_with(rows), "{name} with the id {id} shows {rows:?}");

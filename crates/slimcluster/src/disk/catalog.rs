@@ -68,7 +68,12 @@ impl Slot {
         if let Listing::Listed(id) = self.backlog.listing() { Some(id.0) } else { None }
     }
 
-    /// Tells this creation from all others, also in other clusters. `None` if it is older than the catalog.
+    /// Tells this machine from all others with its name, also in other clusters, if the catalog lists it.
+    pub fn identity(&self) -> Option<u64> {
+        self.backlog.identity()
+    }
+
+    /// Like `identity`, but `None` for a machine that is older than the catalog.
     pub fn creation(&self) -> Option<u64> {
         self.backlog.creation()
     }

@@ -136,10 +136,16 @@ impl Databases {
     /// An API token that opens only the present database with this name.
     #[cfg(feature = "libsql")]
     pub(crate) async fn sign_token(&self, name: &str, may_write: bool) -> Result<String, Error> {
-        let creation = self.open(name).await?.replica.creation();
-        let token = slimcluster::internal::DatabaseToken { database: name, creation, may_write }.sign(&self.cluster);
         let reason = "a token is derived from the cluster key: set SLIMCLUSTER_KEY to the output of `slimcluster key`";
-        token.ok_or_else(|| Error::Setting(reason.to_owned()))
+        let sign = |identity| {
+            let token = slimcluster::internal::DatabaseToken { database: name, identity, may_write };
+            token.sign(&self.cluster).ok_or_else(|| Error::Setting(reason.to_owned()))
+        };
+        // Neither an unknown name nor a missing key may raise the format.
+        let db = self.open(name).await?;
+        sign(0)?;
+        self.catalog.bring_into_force().await.map_err(refusal)?;
+        sign(db.replica.identity().ok_or_else(|| Error::NotFound { name: name.to_owned() })?)
     }
 
     #[cfg(feature = "libsql")]

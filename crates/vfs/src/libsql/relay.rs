@@ -95,7 +95,7 @@ impl Server {
                     let body = self.unpack(from, parts.next().unwrap_or_default(), &share, PARSED_PER_BYTE).await?;
                     self.run(&call, Pipeline::parse(call.endpoint, &body)?, &share).await
                 };
-                run.await.unwrap_or_else(|error| error.for_tenant(call.caller.creation.is_some()).into_reply())
+                run.await.unwrap_or_else(|error| error.for_tenant(call.caller.identity.is_some()).into_reply())
             }
             Err(error) => SqlError::busy(format!("nothing has run: another node sent {error}")).into_reply(),
         };

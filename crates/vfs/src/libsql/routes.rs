@@ -42,6 +42,8 @@ impl Databases {
     /// hold it. It cannot change the tables `slimcluster_*`. It works until the database is removed, or the cluster key
     /// is replaced.
     ///
+    /// The first call raises the data to format 10, like [`create`](Databases::create).
+    ///
     /// # Errors
     /// [`Error::NotFound`], the cluster has no key, or the node cannot reach a majority.
     pub async fn token(&self, name: &str) -> Result<String, Error> {
@@ -94,7 +96,7 @@ async fn answer(server: Arc<Server>, database: String, endpoint: Endpoint, reque
         let body = timeout(TIME_MAX, read(request.into_body(), &loan)).await.map_err(late)??;
         server.dispatch(&Call { database, caller, endpoint }, body, &share).await
     };
-    response(reply.await.unwrap_or_else(|error| error.for_tenant(caller.creation.is_some()).into_reply()))
+    response(reply.await.unwrap_or_else(|error| error.for_tenant(caller.identity.is_some()).into_reply()))
 }
 
 async fn read(body: Body, loan: &Loan) -> Result<Bytes, SqlError> {

@@ -129,7 +129,7 @@ impl Server {
         }
         let turn = timeout(TURN_WAIT_MAX, async { (share.running.acquire().await, self.running.acquire().await) });
         let _turn = turn.await.map_err(|_| SqlError::busy("nothing has run: too many requests wait on this node"))?;
-        let is_meant = |replica: &Arc<Replica>| call.caller.creation.is_none_or(|it| it == replica.creation());
+        let is_meant = |replica: &Arc<Replica>| call.caller.identity.is_none_or(|it| Some(it) == replica.identity());
         if let Some(replica) = self.databases.find(&call.database).map(|db| db.replica).filter(is_meant) {
             match self.confirm(&replica, call, &pipeline, None).await {
                 // The round trip has brought the removal of this database. The name may have a later one.

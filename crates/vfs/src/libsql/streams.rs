@@ -88,7 +88,7 @@ impl Streams {
         share: &Share,
         place: Loan,
     ) -> Result<Stream, SqlError> {
-        let rights = (caller.may_write, caller.creation.is_some());
+        let rights = (caller.may_write, caller.identity.is_some());
         let fits = |(it, _): &(Connection, _)| Arc::ptr_eq(&it.replica, replica) && it.rights == rights;
         let mut spare = lock(&self.spare);
         let found = spare.iter().rposition(fits).and_then(|place| spare.remove(place));
@@ -109,7 +109,7 @@ impl Streams {
         let memory_max = (!count_memory()).then(|| memory_used() + self.memory.total.cast_signed() / 2);
         lock(&self.running).insert(number, Running { interrupter: sqlite.interrupter(), deadline, memory_max });
         let executor =
-            Executor { connection: sqlite, transaction, answer, is_tenant: caller.creation.is_some(), deadline };
+            Executor { connection: sqlite, transaction, answer, is_tenant: caller.identity.is_some(), deadline };
         charging(loan, || Run { executor, stored }.all(endpoint, pipeline));
         lock(&self.running).remove(&number);
     }

@@ -207,6 +207,12 @@ impl Replica {
         self.slot.as_ref().and_then(Slot::creation).unwrap_or(0)
     }
 
+    /// The number in the API tokens of this database, once the catalog lists it.
+    #[cfg(feature = "libsql")]
+    pub fn identity(&self) -> Option<u64> {
+        self.slot.as_ref()?.identity()
+    }
+
     /// Rises when the content of the database may have been replaced.
     pub fn epoch(&self) -> u64 {
         self.signals.epoch.load(Ordering::SeqCst)

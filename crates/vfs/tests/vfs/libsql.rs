@@ -1,5 +1,6 @@
 //! The routes for libSQL's clients, request by request. `crates/cli/tests/libsql` has the tests with real clients.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Router;
@@ -258,18 +259,36 @@ async fn the_token_of_a_database_reaches_nothing_else() {
 
 #[tokio::test]
 async fn a_token_opens_nothing_after_a_new_start_with_the_same_key_and_id() {
-    let mut tokens = Vec::new();
+    let mut tokens = BTreeMap::new();
     // The log index of the creation varies a little, so several clusters make a repeated index likely.
     for _ in 0..5 {
         let test = usual(1).await;
         test[0].databases.create("tenant").await.unwrap();
-        let client = test[0].client("tenant").await;
-        assert_eq!(client.run(&["SELECT 1"]).await, ["1"]);
-        for token in tokens.iter().cloned() {
-            assert_eq!(Client { token, ..client.clone() }.run(&["SELECT 1"]).await, ["403 UNAUTHORIZED"]);
+        for database in ["shop", "tenant"] {
+            let client = test[0].client(database).await;
+            assert_eq!(client.run(&["SELECT 1"]).await, ["1"]);
+            let tokens: &mut Vec<String> = tokens.entry(database).or_default();
+            for token in tokens.iter().cloned() {
+                assert_eq!(Client { token, ..client.clone() }.run(&["SELECT 1"]).await, ["403 UNAUTHORIZED"]);
+            }
+            tokens.push(client.token);
         }
-        tokens.push(client.token);
     }
+}
+
+#[tokio::test]
+async fn the_token_of_an_attached_database_outlasts_the_first_creation_and_a_restart() {
+    let mut test = usual(3).await;
+    let token = test[0].client("shop").await.token;
+    let client = |node: &Node| Client {
+        routes: node.routes.clone(),
+        path: "/sql/shop/v2/pipeline".into(),
+        token: token.clone(),
+    };
+    assert_eq!(client(&test[1]).run(&["SELECT 1"]).await, ["1"]);
+    test[1].databases.create("tenant").await.unwrap();
+    test.restart(2).await.unwrap();
+    assert_eq!(client(&test[2]).run(&["SELECT 1"]).await, ["1"]);
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ pub(super) struct BacklogState {
     pub(super) is_claimed: bool,
     /// The entry that has created this listed machine, or the default.
     pub(super) created: LogId,
-    /// The random value of that creation.
+    /// The random value that the catalog has for this machine.
     pub(super) salt: u64,
     /// The latest removal of a machine with this name that this backlog has met.
     pub(super) removed: LogId,
@@ -286,11 +286,14 @@ impl Backlog {
     }
 
     /// A number that tells this listed machine from each other one with its name, also from one in another cluster.
-    /// An adopted machine has none.
-    pub fn creation(&self) -> Option<u64> {
+    pub fn identity(&self) -> Option<u64> {
         let state = self.lock();
-        let Listing::Listed(id) = state.listing else { return None };
-        (state.created != LogId::default()).then_some(id.0 ^ state.salt)
+        if let Listing::Listed(id) = state.listing { Some(id.0 ^ state.salt) } else { None }
+    }
+
+    /// The identity of a machine that a command has created. An adopted one has `None`, as before its adoption.
+    pub fn creation(&self) -> Option<u64> {
+        self.identity().filter(|_| self.lock().created != LogId::default())
     }
 
     pub fn is_listable(&self) -> bool {

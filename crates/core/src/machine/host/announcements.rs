@@ -49,7 +49,7 @@ impl Host {
             self.replicated.announce(announced, entry.index, header.log_time);
             self.note_machines(header.log_time);
         }
-        self.adopt_machines(entry.index).map_err(|error| self.halt(entry.index, error.to_string()))?;
+        self.adopt_machines(header, entry.index).map_err(|error| self.halt(entry.index, error.to_string()))?;
         // Take a snapshot when a log of release 0.1.0 is converted. Its Postcard commands have no field names, so they
         // would be decoded wrongly once the application changes its types. After the snapshot, no node replays them.
         self.is_snapshot_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };

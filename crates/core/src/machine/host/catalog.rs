@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::host::Host;
 use super::replicated::Replicated;
 use crate::machine::catalog::{CATALOG, Catalog, CatalogCommand, Change};
@@ -11,7 +13,7 @@ use crate::machine::encoding::codec::{CODEC_MESSAGE_PACK, Codec, MessagePack};
 use crate::machine::encoding::reply::encode_reply;
 use crate::machine::typed::to_apply::ToApply;
 use crate::machine::typed::typed::MachineError;
-use crate::{Index, MachineId};
+use crate::{Index, MachineId, RunHeader};
 
 /// The work for the commands of one run that belong to the catalog. It has the catalog meanwhile, because [`ToApply`]
 /// borrows the rest of the replicated state.
@@ -69,8 +71,10 @@ impl Host {
     }
 
     /// Lets the catalog adopt the machines of its kind. Call this after each announcement.
-    pub(super) fn adopt_machines(&mut self, at: Index) -> Result<(), MachineError> {
-        let adopted = self.replicated.adopt_machines();
+    pub(super) fn adopt_machines(&mut self, header: &RunHeader, at: Index) -> Result<(), MachineError> {
+        // The leader's clocks tell this entry from one with the same index in another cluster.
+        let fields = [at.0, header.term.0, header.log_time.0, header.wall_time.0].map(u64::to_le_bytes);
+        let adopted = self.replicated.adopt_machines(xxh3_64(fields.as_flattened()));
         for (id, listed) in &adopted {
             self.usage.remove(id);
             self.disks.on_adopted(*id, listed, at)?;

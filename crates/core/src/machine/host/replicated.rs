@@ -98,7 +98,7 @@ impl Replicated {
     }
 
     /// Brings the catalog into force if it is time, and moves the machines of its kind into it. Returns those.
-    pub(in crate::machine) fn adopt_machines(&mut self) -> Vec<(MachineId, Listed)> {
+    pub(in crate::machine) fn adopt_machines(&mut self, salt: u64) -> Vec<(MachineId, Listed)> {
         if self.era.raised_to < FORMAT_CATALOG {
             return Vec::new();
         }
@@ -112,7 +112,7 @@ impl Replicated {
         };
         let listed = |(id, info): (&MachineId, &MachineInfo)| {
             let name = info.name.as_str().into();
-            (*id, Listed { name, created: LogId::default(), salt: 0, last_command: info.last_on_disk })
+            (*id, Listed { name, created: LogId::default(), salt, last_command: info.last_on_disk })
         };
         let adopted: Vec<_> = self.machines.iter().filter(|(_, info)| is_adopted(info)).map(listed).collect();
         for (id, listed) in &adopted {

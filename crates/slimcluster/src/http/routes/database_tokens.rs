@@ -1,8 +1,8 @@
 //! Authorization for SQL over HTTP, and the API tokens that are limited to one database.
 //!
-//! Such a token is `SCOPE.NAME.CREATION.SIGNATURE`. The cluster key signs it, so no node stores it. `CREATION` tells
-//! the database from any other with the same name. It is 0 for all that are older than the catalog, so the signature
-//! also covers the id of the cluster: two clusters may share a key.
+//! Such a token is `SCOPE.NAME.IDENTITY.SIGNATURE`. The cluster key signs it, so no node stores it. `IDENTITY` tells
+//! the database from any other with the same name. A copy from a backup has the same one, so the signature also covers
+//! the id of the cluster: two clusters may share a key.
 
 use std::sync::atomic::Ordering;
 
@@ -21,8 +21,8 @@ use crate::Cluster;
 pub struct DatabaseToken<'a> {
     /// The name.
     pub database: &'a str,
-    /// The id of the database's creation, or 0 if it is older than the catalog.
-    pub creation: u64,
+    /// Tells the database from any other with this name.
+    pub identity: u64,
     /// Otherwise the token only reads.
     pub may_write: bool,
 }
@@ -32,8 +32,8 @@ pub struct DatabaseToken<'a> {
 pub struct SqlCaller {
     /// Otherwise the caller only reads.
     pub may_write: bool,
-    /// The token is limited to this creation of the database.
-    pub creation: Option<u64>,
+    /// The token is limited to the database with this identity.
+    pub identity: Option<u64>,
     /// A hash that tells the token from other valid ones.
     pub token: u128,
 }
@@ -49,7 +49,7 @@ impl<'a> DatabaseToken<'a> {
     pub(super) fn read(cluster: &Cluster, given: &'a str) -> Option<Self> {
         let mut parts = given.split('.');
         let may_write = parts.next()? == "write";
-        let token = DatabaseToken { may_write, database: parts.next()?, creation: parts.next()?.parse().ok()? };
+        let token = DatabaseToken { may_write, database: parts.next()?, identity: parts.next()?.parse().ok()? };
         let settings = cluster.shared().settings();
         let has_signed =
             |key| bool::from(token.signed_by(key, &settings.cluster_id).as_bytes().ct_eq(given.as_bytes()));
@@ -58,7 +58,7 @@ impl<'a> DatabaseToken<'a> {
 
     /// Users keep these tokens, so the text must never change.
     fn signed_by(self, key: &Key, cluster_id: &str) -> String {
-        let claims = format!("{}.{}.{}", if self.may_write { "write" } else { "read" }, self.database, self.creation);
+        let claims = format!("{}.{}.{}", if self.may_write { "write" } else { "read" }, self.database, self.identity);
         format!("{claims}.{:032x}", key.sign(format!("database token {claims} in {cluster_id}").as_bytes()))
     }
 }
@@ -79,12 +79,12 @@ impl SqlCaller {
     /// A valid token decides, also where the node would serve a client without one.
     fn check(cluster: &Cluster, request: &Request, database: &str) -> Result<Self, Denial> {
         let given = bearer(request).unwrap_or_default();
-        let caller = |may_write, creation| Ok(SqlCaller { may_write, creation, token: xxh3_128(given.as_bytes()) });
+        let caller = |may_write, identity| Ok(SqlCaller { may_write, identity, token: xxh3_128(given.as_bytes()) });
         match cluster.tokens().scope_of(given) {
             Some(has @ Scope::Monitor) => Err(Denial::NarrowToken { has, needs: Scope::Read }),
             Some(scope) => caller(scope == Scope::Admin, None),
             None => match DatabaseToken::read(cluster, given) {
-                Some(token) if token.database == database => caller(token.may_write, Some(token.creation)),
+                Some(token) if token.database == database => caller(token.may_write, Some(token.identity)),
                 Some(token) => Err(Denial::OnlyDatabase(token.database.to_owned())),
                 None => Access::Clients.check(cluster, request).and(caller(true, None)),
             },
@@ -98,13 +98,13 @@ mod tests {
 
     #[test]
     fn the_text_of_a_token_never_changes() {
-        let token = DatabaseToken { database: "shop", creation: 7, may_write: true };
+        let token = DatabaseToken { database: "shop", identity: 7, may_write: true };
         assert_eq!(token.signed_by(&Key::new(&[1; 32]), "live"), "write.shop.7.abbbf2412fb550be3d8dd957cd91cab0");
     }
 
     #[test]
     fn clusters_with_one_key_have_different_tokens() {
-        let (token, key) = (DatabaseToken { database: "shop", creation: 7, may_write: true }, Key::new(&[1; 32]));
+        let (token, key) = (DatabaseToken { database: "shop", identity: 7, may_write: true }, Key::new(&[1; 32]));
         assert_ne!(token.signed_by(&key, "live"), token.signed_by(&key, "staging"));
     }
 }
