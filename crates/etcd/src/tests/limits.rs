@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use prost::Message as _;
 use slimcluster::testing::TestCluster;
+use slimcluster_harness::golden::Log;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::servers::*;
 use crate::proto::*;
-use crate::store::REQUEST_BYTES_MAX;
+use crate::store::{Command, Payload, REQUEST_BYTES_MAX, Store, check};
 use crate::{Endpoint, Server};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,22 +141,43 @@ async fn without_memory_the_store_cannot_grow_but_can_shrink() {
     port.send(REVOKE, LeaseId { id: 1 }).await.unwrap();
 }
 
+fn many(inner: TxnRequest) -> TxnRequest {
+    all_of(vec![nested(inner); 60].into_iter().chain([RequestOp::put(put("b", ""))]))
+}
+
+fn all_exist() -> Compare {
+    Compare { key: "\0".into(), range_end: "\0".into(), result: 1, ..Compare::default() }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_request_cannot_cause_unbounded_work() {
-    // Without the optimiser, the allowed work alone takes seconds of processor time.
     let setup = |cluster| async move { Ok(Port::at(serve(&cluster, |server| server)).await) };
     let test =
         TestCluster::start_with(1, |_, node| node.request_timeout(Duration::from_secs(300)), setup).await.unwrap();
     test[0].send(PUT, put("a", vec![0; 1 << 20])).await.unwrap();
-    let many = |inner: TxnRequest| all_of(vec![nested(inner); 60].into_iter().chain([RequestOp::put(put("b", ""))]));
     let ranges = many(all_of(vec![RequestOp::range(everything()); 60]));
     assert_eq!(test[0].send(TXN, ranges).await, refused(Refusal::AnswerTooLarge));
     for batch in 0..5 {
         test[0].send(TXN, all_of((0..128).map(|key| RequestOp::put(put(vec![batch, key], ""))))).await.unwrap();
     }
-    let exists = Compare { key: "\0".into(), range_end: "\0".into(), result: 1, ..Compare::default() };
-    let compares = many(TxnRequest { compare: vec![exists; 60], ..TxnRequest::default() });
-    assert_eq!(test[0].send(TXN, compares).await, refused(Refusal::TooManyOperations));
+    // The value counts once for each key.
+    let large = Compare { value: vec![0; 1 << 20].into(), ..all_exist() };
+    let compare = TxnRequest { compare: vec![large], ..all_of([RequestOp::put(put("b", ""))]) };
+    assert_eq!(test[0].send(TXN, compare).await, refused(Refusal::TooManyOperations));
+}
+
+/// Without the optimiser, the allowed two million compares take many seconds. So this test has no client with a timeout.
+#[test]
+fn many_small_compares_cannot_cause_unbounded_work() {
+    let mut log = Log::<Store>::default();
+    log.apply(Command::Open { cluster_id: 1, bytes_max: 1 << 30 }).unwrap();
+    let mut send = |txn: TxnRequest| log.apply(Command::Txn(Payload(None, txn.encode_to_vec().into()))).map(drop);
+    for batch in 0..5 {
+        send(all_of((0..128).map(|key| RequestOp::put(put(vec![batch, key], ""))))).unwrap();
+    }
+    let compares = many(TxnRequest { compare: vec![all_exist(); 60], ..TxnRequest::default() });
+    assert_eq!(check(&compares), Ok(()));
+    assert_eq!(send(compares), Err(Refusal::TooManyOperations));
 }
 
 #[tokio::test(flavor = "multi_thread")]
