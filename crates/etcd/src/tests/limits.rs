@@ -166,7 +166,7 @@ async fn a_small_request_cannot_cause_unbounded_work() {
     assert_eq!(test[0].send(TXN, compare).await, refused(Refusal::TooManyOperations));
 }
 
-/// Without the optimiser, the allowed two million compares take many seconds. So this test has no client with a timeout.
+/// On a busy machine, a debug build can take a minute for the allowed compares. So this test has no timeout.
 #[test]
 fn many_small_compares_cannot_cause_unbounded_work() {
     let mut log = Log::<Store>::default();
