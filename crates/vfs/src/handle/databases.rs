@@ -141,7 +141,7 @@ impl Databases {
             let token = slimcluster::internal::DatabaseToken { database: name, identity, may_write };
             token.sign(&self.cluster).ok_or_else(|| Error::Setting(reason.to_owned()))
         };
-        // Neither an unknown name nor a missing key may raise the format.
+        // Neither an unknown name nor a missing key may raise the format. The first signature only checks for a key.
         let db = self.open(name).await?;
         sign(0)?;
         self.catalog.bring_into_force().await.map_err(refusal)?;

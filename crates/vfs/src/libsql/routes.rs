@@ -42,7 +42,8 @@ impl Databases {
     /// hold it. It cannot change the tables `slimcluster_*`. It works until the database is removed, or the cluster key
     /// is replaced.
     ///
-    /// The first call raises the data to format 10, like [`create`](Databases::create).
+    /// The first call raises the data to format 10, like [`create`](Databases::create). So it fails while a node runs
+    /// release 0.1.8, or has never called `attach_stored`.
     ///
     /// # Errors
     /// [`Error::NotFound`], the cluster has no key, or the node cannot reach a majority.
