@@ -127,6 +127,7 @@ pub(super) async fn follow_migrations(replica: Arc<Replica>) {
         if version == seen || replica.wrapper().is_some_and(|wrapper| !wrapper.has_pages()) {
             continue;
         }
+        let _turn = replica.node.migration_read.acquire().await;
         let file = DirectFile::new(&replica);
         if let Ok(Some(number)) = replica.background.run_blocking(move || last_migration(&file)).await {
             replica.gauges.last_migration.store(number, Ordering::Relaxed);

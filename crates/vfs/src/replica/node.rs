@@ -37,6 +37,8 @@ pub(crate) struct Node {
     pub changes: Arc<ChangeQueues>,
     pub(super) standing: watch::Receiver<Standing>,
     pub(super) checkpoints: Semaphore,
+    /// Each read of a last migration takes a thread, so the databases take turns.
+    pub(super) migration_read: Semaphore,
     replicas: Mutex<Replicas>,
     /// The program and `attach_stored` may want the same name at the same time.
     attaching: Mutex<()>,
@@ -71,6 +73,7 @@ impl Node {
             catalog: OnceLock::new(),
             changes: Arc::default(),
             checkpoints: Semaphore::new(CHECKPOINTS_MAX),
+            migration_read: Semaphore::new(1),
             replicas: Mutex::default(),
             attaching: Mutex::default(),
         });

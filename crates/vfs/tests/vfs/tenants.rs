@@ -289,9 +289,11 @@ async fn idle_databases_take_no_threads_no_descriptors_and_no_rows_of_metrics() 
     let path = folder.path().to_owned();
     let setup = async |node: Cluster| Ok(Databases::attach(&node).await?);
     let mut nodes = TestCluster::start_with(1, move |_, node| node.storage(Wal::at(&path)), setup).await.unwrap();
+    // After the restart, the metrics read all last migrations together. A long schema makes those reads overlap.
+    let schema = format!("CREATE TABLE t (a); CREATE VIEW v AS SELECT 1 IN ({}0)", "0,".repeat(10_000));
     for number in 0..150 {
         let db = nodes[0].create(&format!("t{number}")).await.unwrap();
-        run(&connect(&db), &format!("CREATE TABLE t (a); INSERT INTO t VALUES ({number})"));
+        run(&connect(&db), &format!("BEGIN; {schema}; INSERT INTO t VALUES ({number}); PRAGMA user_version = 7; END"));
     }
     nodes.crash(0).await.unwrap();
     nodes.restart(0).await.unwrap();
@@ -301,8 +303,14 @@ async fn idle_databases_take_no_threads_no_descriptors_and_no_rows_of_metrics() 
             number
         );
     }
-    let entries = |folder: &str| std::fs::read_dir(folder).unwrap().count();
-    assert!(entries("/proc/self/task") < 40 && entries("/proc/self/fd") < 80);
     assert_eq!(nodes.node(0).metrics().to_string().matches("slimcluster_database_bytes{").count(), 100);
     assert_eq!(nodes.node(0).status().problems, []);
+
+    let is_read = |line: &&str| line.starts_with("slimcluster_database_last_migration{") && line.ends_with(" 7");
+    wait_until(|| nodes.node(0).metrics().to_string().lines().filter(is_read).count() == 100);
+    let entries = |folder: &str| std::fs::read_dir(folder).unwrap().flatten().map(|it| it.path());
+    let threads = Vec::from_iter(entries("/proc/self/task").flat_map(|it| std::fs::read_to_string(it.join("comm"))));
+    assert!(threads.len() < 40, "{} threads: {threads:?}", threads.len());
+    let files = Vec::from_iter(entries("/proc/self/fd").flat_map(|it| it.read_link()));
+    assert!(files.len() < 80, "{} descriptors: {files:?}", files.len());
 }
