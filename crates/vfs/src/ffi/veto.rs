@@ -193,6 +193,11 @@ impl Veto {
                 self.watch.update(Watch::served);
                 return false;
             }
+            // A blob is a statement without SQL or columns. It is watched only at its row, and its end is not reported.
+            if sqlite3_sql(statement).is_null() {
+                self.watch.update(|watch| watch.ended(statement));
+                return true;
+            }
             let has_halted = sqlite3_stmt_busy(statement) == 0;
             // The statement is still computing its result, so the request waits for a later call.
             if !has_halted && sqlite3_data_count(statement) == 0 {

@@ -76,6 +76,21 @@ fn a_transaction_shows_no_lost_row_after_its_request_is_cancelled() {
 }
 
 #[test]
+fn a_transaction_shows_no_lost_blob_after_its_request_is_cancelled() {
+    let whole = |number: usize| move |step: Step| [Begin(number, step), Finish(number)];
+    let events = || {
+        // The connection loads the schema first, because that query would be refused before the blob.
+        let mut events = Vec::from(whole(0)(Step::ReadBlob));
+        events.extend([run("BEGIN IMMEDIATE"), Step::WriteBlob(7)].into_iter().flat_map(whole(1)));
+        events.extend([Begin(1, run("COMMIT")), Give(0, Order::BeginConfirmed), Begin(0, run("BEGIN IMMEDIATE"))]);
+        events.extend([Give(0, Order::CancelConfirmed), Lose, Finish(0)]);
+        events.extend([Step::ReadBlob, run("ROLLBACK"), Step::ReadBlob].into_iter().flat_map(whole(0)));
+        events
+    };
+    check(events, Mutant::RequestOutlived);
+}
+
+#[test]
 fn a_write_beside_the_cursor_of_an_ended_transaction_shows_no_lost_duplicate() {
     let orders = [perform("ROLLBACK"), Order::CancelConfirmed, perform("INSERT INTO name VALUES (1)")];
     assert_eq!(run_script(after_a_lost_commit(&orders), None, None), Ok(()));
