@@ -172,6 +172,27 @@ fn a_failed_read_is_damage_and_a_failed_sync_is_a_failure() {
     assert!(matches!(StdFolder::open(path).unwrap().sync(), Err(DiskError::Failed(_))));
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "LEFT OUT: needs Linux, for /proc")]
+#[test]
+fn files_beyond_the_limit_of_descriptors_are_closed_and_stay_readable() {
+    if slimcluster_harness::ran_in_own_process() {
+        return;
+    }
+    let descriptors = || fs::read_dir("/proc/self/fd").unwrap().count();
+    let (folder, before) = (TempDir::new().unwrap(), descriptors());
+    slimcluster_pages::limit_open_files(4);
+    let store = StdFolder::open(folder.path()).unwrap();
+    let files = Vec::from_iter((0..20).map(|number: u8| {
+        fs::write(folder.path().join(number.to_string()), [number]).unwrap();
+        store.open(&number.to_string()).unwrap()
+    }));
+    for (number, file) in (0..).zip(&files) {
+        let mut byte = [u8::MAX];
+        file.read(0, &mut byte).unwrap();
+        assert_eq!((byte, descriptors()), ([number], before + 4));
+    }
+}
+
 #[test]
 fn an_open_store_replaces_a_damaged_manifest_or_journal() {
     for prefix in ["manifest", "journal-"] {
