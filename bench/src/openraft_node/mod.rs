@@ -8,9 +8,11 @@ pub mod snapshots;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::{Stream, TryStreamExt as _};
+use openraft::errors::ForwardReason;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{BasicNode, Config, EntryPayload, RaftSnapshotBuilder, SnapshotPolicy};
@@ -28,6 +30,8 @@ type Raft = openraft::Raft<Types, Machine>;
 
 /// The default of 300 would limit many clients.
 const ENTRIES_PER_MESSAGE: u64 = 4_096;
+const LEASE_POLL_EVERY: Duration = Duration::from_millis(1);
+const LEASE_POLLS_MAX: u32 = 10_000;
 const NO_SNAPSHOTS: &str = "openraft never asks for a shorter log";
 
 #[derive(Clone, Copy)]
@@ -105,7 +109,15 @@ impl fmt::Display for Put {
 
 impl Client for Openraft {
     async fn put(&mut self, put: Put) -> Result<(), String> {
-        self.raft.client_write(put).await.map(drop).map_err(|error| error.to_string())
+        // A leader refuses writes before its first answer from a follower, and after a stall.
+        for _ in 0..LEASE_POLLS_MAX {
+            let Err(error) = self.raft.client_write(put.clone()).await else { return Ok(()) };
+            match error.forward_to_leader().map(|forward| forward.reason) {
+                Some(ForwardReason::LeaseExpired) => tokio::time::sleep(LEASE_POLL_EVERY).await,
+                reason => return Err(format!("{error} ({reason:?})")),
+            }
+        }
+        Err("the leader gets no lease".to_owned())
     }
 }
 
