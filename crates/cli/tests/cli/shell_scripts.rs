@@ -118,9 +118,12 @@ async fn each_way_takes_the_dumps_of_python_and_of_the_shell() {
 async fn the_shell_takes_its_turn_beside_a_writer_and_holds_it_up_only_if_told() {
     let shell = Shell::with_hold_max(Duration::from_secs(2)).await;
     shell.says("CREATE TABLE t (n)");
-    let count = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) SELECT count(*) FROM n;\n";
-    shell.save("large.sql", format!("DROP TABLE t;{}", count.repeat(50_000)));
-    shell.save("stuck.sql", count.replace(" LIMIT 100000", "").repeat(60_000));
+    // A statement that outlasts `hold_max` gets another error. This one is short even on a busy machine, and has too
+    // few instructions to be interrupted.
+    let short = "SELECT length(hex(zeroblob(1000000))) AS digits_of_a_megabyte_of_zeros_in_hexadecimal;\n";
+    let endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n;\n";
+    shell.save("large.sql", format!("DROP TABLE t;{}", short.repeat(50_000)));
+    shell.save("stuck.sql", endless.repeat(60_000));
     let (connection, is_done) = (Connection::open(shell.nodes[0].1.uri()).unwrap(), &AtomicBool::new(false));
     let mixed = "BEGIN; SELECT count(*) FROM t; UPDATE t SET n = 2; COMMIT; CREATE INDEX i ON t (n); DROP INDEX i;";
     let (turns, [large, stuck]) = std::thread::scope(|scope| {
