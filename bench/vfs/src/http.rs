@@ -46,10 +46,12 @@ pub async fn run(plan: &Plan, goals: &mut Goals) -> Result<()> {
     for (place, (system, cluster)) in clusters.iter_mut().enumerate() {
         let copies = if *system == System::Leader { 3 } else { 1 };
         let sockets: Vec<_> = (0..copies).map(|copy| cluster.folder.join(format!("sql-{copy}.sock"))).collect();
-        let mut token = String::new();
         for (copy, socket) in cluster.copies.iter_mut().zip(&sockets) {
-            token = copy.order(&Order::ServeSql(socket.clone()))?;
+            copy.order::<()>(&Order::ServeSql(socket.clone()))?;
         }
+        // The cluster issues a token only after all nodes have attached `Databases`.
+        let token =
+            if *system == System::Leader { cluster.copies[0].order(&Order::IssueToken)? } else { String::new() };
         contestants.push((system.name(), place, sockets[..1].to_vec(), token.clone()));
         contestants.extend((copies > 1).then_some((ALL_NODES, place, sockets, token)));
     }
@@ -143,17 +145,18 @@ fn post_text(path: &str, token: &str, body: &str) -> String {
     )
 }
 
-/// Without a node, it serves the PostgreSQL at `url`. Returns the API token.
-pub async fn serve(node: Option<&slimcluster::Cluster>, url: &str, socket: &Path) -> Result<String> {
-    let (routes, token) = match node {
-        Some(node) => {
-            let databases = Databases::attach(node).await?;
-            (databases.libsql_router(), databases.token("bench").await?)
-        }
-        None => (minimal_service(url).await?, String::new()),
+/// Without a node, it serves the PostgreSQL at `url`.
+pub async fn serve(node: Option<&slimcluster::Cluster>, url: &str, socket: &Path) -> Result<()> {
+    let routes = match node {
+        Some(node) => Databases::attach(node).await?.libsql_router(),
+        None => minimal_service(url).await?,
     };
     tokio::spawn(axum::serve(UnixListener::bind(socket)?, routes).into_future());
-    Ok(token)
+    Ok(())
+}
+
+pub async fn issue_token(node: &slimcluster::Cluster) -> Result<String> {
+    Ok(Databases::attach(node).await?.token("bench").await?)
 }
 
 struct Prepared {

@@ -54,8 +54,10 @@ pub enum Order {
         has_layer: bool,
         pool: service::Pool,
     },
-    /// Starts the server of the row `http`. The answer is the API token.
+    /// Starts the server of the row `http`.
     ServeSql(PathBuf),
+    /// The answer is the API token for that server.
+    IssueToken,
     /// Serves the routes for the CLI. The answer is their address.
     ServeAdmin,
     StartJobs {
@@ -121,6 +123,7 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 json!(services.start(number, &socket, &url, layer, pool).await?)
             }
             Order::ServeSql(socket) => json!(crate::http::serve(cluster.ok(), &url, &socket).await?),
+            Order::IssueToken => json!(crate::http::issue_token(cluster?).await?),
             Order::ServeAdmin => json!(cluster?.serve_ops("127.0.0.1:0", cluster?.admin_router()).await?),
             Order::StartJobs { has_worker } => json!(outbox::start(node.as_ref(), &url, has_worker).await?),
             Order::Rates(clients) => json!(rates::check(cluster?, clients).await?),
