@@ -61,7 +61,10 @@ impl ExportedImage {
         let entries = staged.as_ref().map(|staged| staged.listing.entries.clone());
         // The tail follows the blocks of the file and the staged ones.
         let tail_at = offset_of(version.count()) + offset_of(entries.as_ref().map_or(0, Vec::len) as u32);
-        let summary = Summary { position: version.position.clone(), checksums: version.checksums(), staged: entries };
+        // Each node counts its own batches. With that count, the images of two nodes would differ, and a backup would
+        // upload the last chunk of each database again. An import deletes all journals, so it can count from zero.
+        let position = Position { batches: 0, ..version.position.clone() };
+        let summary = Summary { position, checksums: version.checksums(), staged: entries };
         let mut tail = records::encode(tail_at, &FORMAT)?;
         tail.extend(records::encode(tail_at + tail.len() as u64, &summary)?);
         tail.extend([tail_at.to_le_bytes(), MAGIC].as_flattened());

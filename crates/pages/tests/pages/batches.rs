@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use slimcluster_core::machine::disk::Bookmark;
-use slimcluster_pages::BLOCK_BYTES;
+use slimcluster_pages::{BLOCK_BYTES, Command};
 use tempfile::TempDir;
 
 use crate::node::{Node, poll, run, step, write};
@@ -16,11 +16,10 @@ fn opened() -> (TempDir, [Node; 1]) {
     (folder, [node])
 }
 
-#[test]
-fn a_batch_ends_at_1024_blocks_and_a_repeated_commit_changes_nothing() {
-    let (_folder, [mut writer]) = opened();
+/// Each commit adds two blocks, and each command is a batch of its own. Returns the commands.
+fn commit_one_by_one(writer: &mut Node, commits: u64) -> Vec<Command> {
     let mut log = Vec::new();
-    for number in 0..512 {
+    for number in 0..commits {
         let mut commit = pin!(write(writer.connect(), (2 * number + 1) * BLOCK_BYTES as u64, b"x"));
         while poll(commit.as_mut()).map(Result::unwrap).is_pending() {
             let command = writer.pages.poll_command().unwrap();
@@ -28,6 +27,13 @@ fn a_batch_ends_at_1024_blocks_and_a_repeated_commit_changes_nothing() {
             writer.store.apply(|draft| draft.apply(command, None).map(|()| Bookmark::default())).unwrap();
         }
     }
+    log
+}
+
+#[test]
+fn a_batch_ends_at_1024_blocks_and_a_repeated_commit_changes_nothing() {
+    let (_folder, [mut writer]) = opened();
+    let log = commit_one_by_one(&mut writer, 512);
     let (_folder, [mut reader]) = opened();
     let applied = reader.store.apply(|draft| {
         for command in &log {
@@ -40,6 +46,26 @@ fn a_batch_ends_at_1024_blocks_and_a_repeated_commit_changes_nothing() {
         Ok(Bookmark::default())
     });
     assert!(applied.is_ok() && reader.content() == writer.content());
+}
+
+/// A backup uploads only changed bytes, also if another node has made the one before.
+#[test]
+fn an_image_is_the_same_however_the_commands_were_batched() {
+    let (_folder, [mut writer]) = opened();
+    let log = commit_one_by_one(&mut writer, 3);
+    let (_folder, [mut reader]) = opened();
+    let applied = reader.store.apply(|draft| {
+        log.into_iter().try_for_each(|command| draft.apply(command, None))?;
+        Ok(Bookmark::default())
+    });
+    assert!(applied.is_ok());
+    let [one_by_one, at_once] = [writer, reader].map(|mut node| {
+        let image = node.store.export().unwrap();
+        let mut bytes = vec![0; image.bytes() as usize];
+        image.read(0, &mut bytes).unwrap();
+        bytes
+    });
+    assert!(one_by_one == at_once, "the images differ");
 }
 
 #[test]
