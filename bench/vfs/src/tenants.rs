@@ -20,7 +20,11 @@ use crate::tenant_copy::Order::{Change, Connect, Fill, Insert, SignUp};
 use crate::tenant_copy::{BACKUP_FOLDER, backups};
 
 /// The pools of unused tenants are closed after this time, and their threads have ended.
-const SETTLES_WITHIN: Duration = Duration::from_secs(50);
+const POOLS_CLOSED_WITHIN: Duration = Duration::from_secs(50);
+/// This is longer than the pause after which a database begins its checkpoint.
+const QUIET_TIME: Duration = Duration::from_secs(8);
+/// An idle cluster writes less than this in any second.
+const IDLE_BYTES_MAX: u64 = 32 << 10;
 const IDLE_TIME: Duration = Duration::from_secs(10);
 const SIGN_UPS: u16 = 41;
 /// The connections of the spread inserts, and their databases.
@@ -37,7 +41,7 @@ pub async fn run(plan: &Plan, goals: &mut Goals) -> Result<()> {
     for &count in &plan.databases {
         let mut cluster = Cluster::start(plan, Tenants).await?;
         let mut row = fill(&mut cluster, count)?;
-        sleep(SETTLES_WITHIN).await;
+        row.push(("settle_seconds", settle(&cluster).await?));
         row.extend(idle_costs(&cluster, IDLE_TIME).await?);
         row.push(("create_ms", median_sign_up(&mut cluster)?));
         eprintln!("{row:?}");
@@ -72,6 +76,28 @@ fn fill(cluster: &mut Cluster, count: u16) -> Result<Row> {
     let began = Instant::now();
     cluster.order::<()>(1, &Order::Tenants(Fill(count)))?;
     Ok(vec![("fill_seconds", began.elapsed().as_secs_f64())])
+}
+
+/// Waits until the nodes are idle. Returns the seconds until their last write: each new database needs a checkpoint.
+async fn settle(cluster: &Cluster) -> Result<f64> {
+    let written = || cluster.process_ids().into_iter().map(written_bytes).sum::<Result<u64>>();
+    let began = Instant::now();
+    let (mut bytes, mut last_write) = (written()?, began);
+    while began.elapsed() < POOLS_CLOSED_WITHIN || last_write.elapsed() < QUIET_TIME {
+        sleep(Duration::from_secs(1)).await;
+        let now = written()?;
+        if now - bytes > IDLE_BYTES_MAX {
+            last_write = Instant::now();
+        }
+        bytes = now;
+    }
+    Ok((last_write - began).as_secs_f64())
+}
+
+fn written_bytes(node: u32) -> Result<u64> {
+    let counts = fs::read_to_string(format!("/proc/{node}/io"))?;
+    let bytes = counts.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+    Ok(bytes.ok_or("the system does not say how much a process has written")?.parse()?)
 }
 
 fn median_sign_up(cluster: &mut Cluster) -> Result<f64> {
