@@ -78,7 +78,7 @@ fn fill(cluster: &mut Cluster, count: u16) -> Result<Row> {
     Ok(vec![("fill_seconds", began.elapsed().as_secs_f64())])
 }
 
-/// Waits until the nodes are idle. Returns the seconds until their last write: each new database needs a checkpoint.
+/// Waits until the nodes are idle. Returns the seconds for which they kept writing their checkpoints.
 async fn settle(cluster: &Cluster) -> Result<f64> {
     let written = || cluster.process_ids().into_iter().map(written_bytes).sum::<Result<u64>>();
     let began = Instant::now();
